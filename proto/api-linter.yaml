@@ -10,12 +10,16 @@
     # The files import only the well-known types, and so have none of Google's annotations.
     - core::0127::http-annotation
     - core::0148::uid-format
+    - core::0155::request-id-format
     - core::0203::field-behavior-required
     # Only Resources.List and Routes.ListRoutes have pages.
     - core::0158
 # The methods have the names of Kubernetes' verbs and subresources.
 - included_paths: [wherry/v1/resources.proto, wherry/v1/pods.proto]
   disabled_rules: [core::0136::verb-noun]
+# PurgeVolumes is not the standard method for deleting by a filter.
+- included_paths: [wherry/v1/volumes.proto]
+  disabled_rules: [core::0165]
 # An object can be of any kind.
 - included_paths: [wherry/v1/resources.proto]
   disabled_rules: [core::0146::any]

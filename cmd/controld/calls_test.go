@@ -148,6 +148,24 @@ func publicCalls(b *callsBed) []publicCall {
 		{"Status.GetUsage", viewers,
 			&wherryv1.GetUsageRequest{Subject: &wherryv1.Subject{Kind: "Deployment", Namespace: "victim", Name: "private-app"}}},
 		{"Status.TestAlerts", administrators, &wherryv1.TestAlertsRequest{}},
+
+		{"Volumes.ExportVolume", administrators, &wherryv1.ExportVolumeRequest{Namespace: "victim", Claim: "private-local"}},
+		{"Volumes.ImportVolume", administrators, &wherryv1.ImportVolumeRequest{Namespace: "victim", Claim: "new", Capacity: "32Mi"}},
+		{"Volumes.ImportVolume", administrators, &wherryv1.ImportVolumeRequest{Namespace: "victim", Claim: "private-local"}},
+		{"Volumes.InspectVolume", administrators, &wherryv1.InspectVolumeRequest{Volume: "private-local"}},
+		{"Volumes.ListDeletedVolumes", administrators, &wherryv1.ListDeletedVolumesRequest{Namespace: "victim"}},
+		{"Volumes.ListVolumes", administrators, &wherryv1.ListVolumesRequest{Namespace: "victim"}},
+		{"Volumes.ListVolumes", administrators, &wherryv1.ListVolumesRequest{}},
+		{"Volumes.MoveVolume", administrators,
+			&wherryv1.MoveVolumeRequest{Namespace: "victim", Claim: "private-local", Node: "n2", RequestId: "1"}},
+		{"Volumes.PromoteVolume", administrators,
+			&wherryv1.PromoteVolumeRequest{Namespace: "victim", Claim: "private-replicated", Node: "n2", AcceptLoss: true, RequestId: "1"}},
+		{"Volumes.PurgeVolumes", administrators, &wherryv1.PurgeVolumesRequest{Namespace: "victim"}},
+		{"Volumes.ReplicateVolume", administrators, &wherryv1.ReplicateVolumeRequest{Namespace: "victim", Claim: "private-local"}},
+		{"Volumes.ReplicateVolume", administrators,
+			&wherryv1.ReplicateVolumeRequest{Namespace: "victim", Claim: "private-replicated", Off: true}},
+		{"Volumes.SnapshotVolume", administrators,
+			&wherryv1.SnapshotVolumeRequest{Namespace: "victim", Claim: "private-local", Snapshot: "new"}},
 	}
 }
 

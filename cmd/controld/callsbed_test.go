@@ -24,12 +24,15 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 	"google.golang.org/protobuf/types/known/anypb"
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/base/daemon"
@@ -42,6 +45,7 @@ import (
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // victim has the objects that the callers must not reach. All their names contain "private", and the Secret has topSecret.
@@ -196,11 +200,59 @@ func newCallsBed(t *testing.T) *callsBed {
 	}}
 	_, err = core.Pods("victim").UpdateStatus(t.Context(), pod, metav1.UpdateOptions{})
 	b.check(err)
+	b.addVolumes()
 	b.check(record.Update(t.Context(), b.d.raft, backupcatalog.ConfigKey, backupcatalog.Config{}, func(c *backupcatalog.Config) {
 		c.Location = restic.Location{Address: b.backups}
 		c.Passphrase = topSecret
 	}))
 	return b
+}
+
+// addVolumes gives the nodes room for volumes, and the namespace victim the bound claims private-local on n1, and
+// private-replicated on n1 and n2.
+func (b *callsBed) addVolumes() {
+	ctx := b.t.Context()
+	objects := b.d.api.As(api.User{Name: admission.ReplicaCalls, Groups: []string{pki.MastersGroup}})
+	for _, name := range []string{"n1", "n2"} {
+		testkit.Eventually(b.t, patience, func() error { // the node's session may write too
+			found, err := objects.Get(ctx, api.Target{Version: "v1", Resource: "nodes", Name: name})
+			if err != nil {
+				return err
+			}
+			node := found.DeepCopyObject().(*corev1.Node)
+			metav1.SetMetaDataAnnotation(&node.ObjectMeta, claims.LocalCapacity, "1073741824")
+			metav1.SetMetaDataAnnotation(&node.ObjectMeta, claims.ReplicaSupport, claims.ReplicasSupported)
+			node.Spec.Taints = nil
+			if found, err = objects.Update(ctx, node); err != nil {
+				return err
+			}
+			node = found.DeepCopyObject().(*corev1.Node)
+			node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
+			_, err = objects.UpdateStatus(ctx, node)
+			return err
+		})
+	}
+	for _, name := range []string{"private-local", "private-replicated"} {
+		created, err := objects.Create(ctx, &corev1.PersistentVolumeClaim{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "victim", Name: name},
+			Spec: corev1.PersistentVolumeClaimSpec{
+				VolumeName:  name,
+				AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
+				Resources: corev1.VolumeResourceRequirements{
+					Requests: corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("32Mi")},
+				},
+			},
+		})
+		b.check(err)
+		pv := claims.LocalVolume(name, created.(*corev1.PersistentVolumeClaim), &storagev1.StorageClass{}, "n1")
+		if name == "private-replicated" {
+			r := claims.NewReplication("n1", "n2", 1)
+			r.Reports = map[string]claims.Report{"n2": {Complete: true}}
+			pv = claims.WithReplication(pv, r)
+		}
+		_, err = objects.Create(ctx, pv)
+		b.check(err)
+	}
 }
 
 func (b *callsBed) check(err error) {
@@ -320,6 +372,7 @@ func (b *callsBed) serveNode(_ any, stream grpc.ServerStream) error {
 	}
 	reads := []string{
 		"ListImages", "MissingLayers", "ExportImage", "Logs", "ListEndedPods", "EndedLogs", "Diagnose", "Usage", "History",
+		"ListDeletedVolumes", "ExportFiles",
 	}
 	flag := method.Input().Fields().ByName("validate_only")
 	if validates := flag != nil && request.Get(flag).Bool(); !validates && !slices.Contains(reads, name) {
@@ -334,6 +387,10 @@ func (b *callsBed) serveNode(_ any, stream grpc.ServerStream) error {
 		return stream.SendMsg(&internalv1.MissingLayersResponse{Architecture: "amd64"})
 	case "RemoveImage":
 		return stream.SendMsg(&internalv1.NodeRemoveImageResponse{Found: true})
+	case "ReadVolume":
+		return stream.SendMsg(&internalv1.ReadVolumeResponse{})
+	case "ExportFiles":
+		return stream.SendMsg(&internalv1.ExportFilesResponse{Data: []byte(topSecret)})
 	case "Diagnose":
 		return stream.SendMsg(&internalv1.NodeDiagnoseResponse{Response: &wherryv1.DiagnoseDaemonResponse{}})
 	}

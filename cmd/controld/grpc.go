@@ -10,12 +10,14 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/gen/internalv1"
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/descriptors"
 	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/apiserver/listeners"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/dispatch/routelist"
 	"github.com/wherry-project/wherry/internal/kubeapi"
+	"github.com/wherry-project/wherry/internal/nodecalls/volumeservice"
 )
 
 // openMethods returns the methods and services that need no client certificate,
@@ -56,6 +58,12 @@ func (d *controld) grpcServer() *grpc.Server {
 	wherryv1.RegisterResourcesServer(s, resources)
 	internalv1.RegisterNodesServer(s, d.nodes)
 	d.calls.Register(s)
+	wherryv1.RegisterVolumesServer(s, &volumeservice.Service{
+		Identify:  d.users.Call,
+		Authorize: d.api.Authorize,
+		As:        func(u api.User) volumeservice.Objects { return d.api.As(u) },
+		Node:      d.nodes.Client,
+	})
 	wherryv1.RegisterClusterServer(s, d.cluster)
 	internalv1.RegisterMembershipServer(s, d.cluster)
 	wherryv1.RegisterBackupsServer(s, d.backups)

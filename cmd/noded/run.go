@@ -166,7 +166,7 @@ func httpsPort(
 		Node: c.Name, Reviewer: n.Link.API, Address: ":10250", TLS: id.ServerConfig(), Healthy: n.Healthy,
 		Metrics: telemetry.Handler(parts.Metrics), Probes: telemetry.Handler(parts.Probes), Pods: n.Pods, Usage: n.Meter,
 		Services: func(ctx context.Context) (any, error) { return parts.Proxy.Routes(ctx) },
-		Logs:     n.Service.ContainerLogs, Volumes: n.Storage.Data, NetCheck: n.Net.NetCheck, LogDir: "/var/log", Inside: inside,
+		Logs:     n.Service.ContainerLogs, NetCheck: n.Net.NetCheck, LogDir: "/var/log", Inside: inside,
 		Running: n.RunningPods, Settings: c.KubeletConfiguration, Stderr: stderrPath, Log: log,
 	}
 	if c.JournalQueries {

@@ -163,7 +163,7 @@ func (d *Cluster) Says(host, want string, argv ...string) {
 // AwaitSession waits until a node answers calls. A restored cluster lists its nodes as Ready before that.
 func (d *Cluster) AwaitSession(node string) {
 	d.Helper()
-	d.Soon(testbed.Client, "", "wherry", "get", "--raw", "/api/v1/nodes/"+node+"/proxy/deletedvolumes")
+	d.Soon(testbed.Client, "", "wherry", "get", "--raw", "/api/v1/nodes/"+node+"/proxy/configz")
 }
 
 // AwaitTrash waits until the volumes of deleted claims are gone. Their data are then in the trash.

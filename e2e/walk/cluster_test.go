@@ -50,9 +50,10 @@ const (
 
 // cluster is a testbed with its applications, and the script of all that has happened to it.
 type cluster struct {
-	t    *testing.T
-	bed  *testbed.Testbed
-	kube kubernetes.Interface
+	t      *testing.T
+	bed    *testbed.Testbed
+	config *rest.Config
+	kube   kubernetes.Interface
 	// dir is the working directory of the commands, on all hosts.
 	dir     string
 	seed    uint64
@@ -160,6 +161,7 @@ func (c *cluster) createBed(setup *script.Call, r *rand.Rand) {
 	config := c.restConfig()
 	config.Timeout = 5 * time.Second // the member may have lost its power
 	config.ContentType = runtime.ContentTypeProtobuf
+	c.config = config
 	c.kube = harness.Must(kubernetes.NewForConfig(config))(c.t)
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path"
@@ -17,10 +18,16 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/rest"
 
+	"github.com/wherry-project/wherry/client"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/e2e/walk/rows"
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/testbed"
 )
 
 // The directories of a node's volumes.
@@ -175,19 +182,19 @@ func (c *catalog) recoverable(ctx context.Context, namespace string) (all []data
 		if err != nil {
 			return nil, err
 		}
-		var list corev1.PersistentVolumeList
-		if err := c.cluster.getJSON(ctx, "/api/v1/nodes/"+node+"/proxy/deletedvolumes", &list); err != nil {
+		list, err := c.cluster.deletedVolumes(ctx, namespace, node)
+		if err != nil {
 			return nil, err
 		}
-		for _, pv := range list.Items {
-			if pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.Namespace != namespace {
+		for _, d := range list {
+			if d.GetNamespace() != namespace || d.GetReleased() {
 				continue
 			}
 			place := trashDir
-			if pv.DeletionTimestamp == nil {
+			if d.GetExpireTime() == nil {
 				place = liveDir
 			}
-			found, err := c.readImage(ctx, node, root, place, pv.Name)
+			found, err := c.readImage(ctx, node, root, place, d.GetVolume())
 			if err != nil {
 				return nil, err
 			}
@@ -195,6 +202,43 @@ func (c *catalog) recoverable(ctx context.Context, namespace string) (all []data
 		}
 	}
 	return all, nil
+}
+
+// deletedVolumes calls Volumes.ListDeletedVolumes. Each call has its own connection, because faults break connections silently.
+func (c *cluster) deletedVolumes(ctx context.Context, namespace, node string) (all []*wherryv1.DeletedVolume, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second) // the member may have lost its power
+	defer cancel()
+	addresses, err := client.Addresses([]string{c.config.Host})
+	if err != nil {
+		return nil, err
+	}
+	tlsConfig, err := rest.TLSConfigFor(c.config)
+	if err != nil {
+		return nil, err
+	}
+	dial := func(ctx context.Context, address string) (net.Conn, error) {
+		return c.bed.Dial(ctx, testbed.Client, "tcp", address)
+	}
+	conn, err := grpc.NewClient("passthrough:///"+addresses[0],
+		grpc.WithTransportCredentials(credentials.NewTLS(tlsConfig)), grpc.WithContextDialer(dial))
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	stream, err := wherryv1.NewVolumesClient(conn).ListDeletedVolumes(ctx,
+		&wherryv1.ListDeletedVolumesRequest{Namespace: namespace, Node: node})
+	for err == nil {
+		var r *wherryv1.ListDeletedVolumesResponse
+		switch r, err = stream.Recv(); {
+		case errors.Is(err, io.EOF):
+			return all, nil
+		case r.GetUnlisted() != nil:
+			err = errors.New(r.GetUnlisted().GetError())
+		case err == nil:
+			all = append(all, r.GetVolume())
+		}
+	}
+	return nil, fmt.Errorf("list the deleted volumes of node %s: %w", node, err)
 }
 
 // onNodes returns the copies of a claim that the walk has seen on nodes, the newest first.

@@ -2589,7 +2589,9 @@ type ReadVolumeRequest struct {
 	// How long pods that use the volume may be paused. With 0, no pod may use it.
 	PauseNanos int64 `protobuf:"varint,2,opt,name=pause_nanos,json=pauseNanos,proto3" json:"pause_nanos,omitempty"`
 	// The handle of a snapshot to read. The other fields are then empty.
-	Snapshot      string `protobuf:"bytes,3,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Snapshot string `protobuf:"bytes,3,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	// Only check that the data can be read. They are released before the first response.
+	ValidateOnly  bool `protobuf:"varint,4,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2643,6 +2645,13 @@ func (x *ReadVolumeRequest) GetSnapshot() string {
 		return x.Snapshot
 	}
 	return ""
+}
+
+func (x *ReadVolumeRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
 }
 
 type ReadVolumeResponse struct {
@@ -3037,6 +3046,298 @@ func (*UndeleteVolumeResponse) Descriptor() ([]byte, []int) {
 	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
+type PurgeVolumeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PurgeVolumeRequest) Reset() {
+	*x = PurgeVolumeRequest{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[59]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PurgeVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PurgeVolumeRequest) ProtoMessage() {}
+
+func (x *PurgeVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[59]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PurgeVolumeRequest.ProtoReflect.Descriptor instead.
+func (*PurgeVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{59}
+}
+
+func (x *PurgeVolumeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type PurgeVolumeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PurgeVolumeResponse) Reset() {
+	*x = PurgeVolumeResponse{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PurgeVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PurgeVolumeResponse) ProtoMessage() {}
+
+func (x *PurgeVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PurgeVolumeResponse.ProtoReflect.Descriptor instead.
+func (*PurgeVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{60}
+}
+
+type ImportFilesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Only in the first message: the volume, the UID of its claim if that exists, and the ID
+	// of the import that the volume is waiting for.
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	ClaimUid      string `protobuf:"bytes,2,opt,name=claim_uid,json=claimUid,proto3" json:"claim_uid,omitempty"`
+	Transfer      string `protobuf:"bytes,3,opt,name=transfer,proto3" json:"transfer,omitempty"`
+	Data          []byte `protobuf:"bytes,4,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportFilesRequest) Reset() {
+	*x = ImportFilesRequest{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportFilesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportFilesRequest) ProtoMessage() {}
+
+func (x *ImportFilesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportFilesRequest.ProtoReflect.Descriptor instead.
+func (*ImportFilesRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *ImportFilesRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ImportFilesRequest) GetClaimUid() string {
+	if x != nil {
+		return x.ClaimUid
+	}
+	return ""
+}
+
+func (x *ImportFilesRequest) GetTransfer() string {
+	if x != nil {
+		return x.Transfer
+	}
+	return ""
+}
+
+func (x *ImportFilesRequest) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+type ImportFilesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportFilesResponse) Reset() {
+	*x = ImportFilesResponse{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[62]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportFilesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportFilesResponse) ProtoMessage() {}
+
+func (x *ImportFilesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[62]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportFilesResponse.ProtoReflect.Descriptor instead.
+func (*ImportFilesResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{62}
+}
+
+type ExportFilesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The volume must be bound to the claim with this UID.
+	ClaimUid string `protobuf:"bytes,2,opt,name=claim_uid,json=claimUid,proto3" json:"claim_uid,omitempty"`
+	// How long pods that use the volume may be paused.
+	PauseNanos    int64 `protobuf:"varint,3,opt,name=pause_nanos,json=pauseNanos,proto3" json:"pause_nanos,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportFilesRequest) Reset() {
+	*x = ExportFilesRequest{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[63]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportFilesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportFilesRequest) ProtoMessage() {}
+
+func (x *ExportFilesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[63]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportFilesRequest.ProtoReflect.Descriptor instead.
+func (*ExportFilesRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{63}
+}
+
+func (x *ExportFilesRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ExportFilesRequest) GetClaimUid() string {
+	if x != nil {
+		return x.ClaimUid
+	}
+	return ""
+}
+
+func (x *ExportFilesRequest) GetPauseNanos() int64 {
+	if x != nil {
+		return x.PauseNanos
+	}
+	return 0
+}
+
+type ExportFilesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportFilesResponse) Reset() {
+	*x = ExportFilesResponse{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[64]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportFilesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportFilesResponse) ProtoMessage() {}
+
+func (x *ExportFilesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[64]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportFilesResponse.ProtoReflect.Descriptor instead.
+func (*ExportFilesResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{64}
+}
+
+func (x *ExportFilesResponse) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
 // NodeSnapshot is a snapshot of a volume on the node's disk.
 type NodeSnapshot struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -3060,7 +3361,7 @@ type NodeSnapshot struct {
 
 func (x *NodeSnapshot) Reset() {
 	*x = NodeSnapshot{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[59]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3072,7 +3373,7 @@ func (x *NodeSnapshot) String() string {
 func (*NodeSnapshot) ProtoMessage() {}
 
 func (x *NodeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[59]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3085,7 +3386,7 @@ func (x *NodeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSnapshot.ProtoReflect.Descriptor instead.
 func (*NodeSnapshot) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *NodeSnapshot) GetHandle() string {
@@ -3167,7 +3468,7 @@ type TakeSnapshotRequest struct {
 
 func (x *TakeSnapshotRequest) Reset() {
 	*x = TakeSnapshotRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[60]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3179,7 +3480,7 @@ func (x *TakeSnapshotRequest) String() string {
 func (*TakeSnapshotRequest) ProtoMessage() {}
 
 func (x *TakeSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[60]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3192,7 +3493,7 @@ func (x *TakeSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *TakeSnapshotRequest) GetHandle() string {
@@ -3232,7 +3533,7 @@ type TakeSnapshotResponse struct {
 
 func (x *TakeSnapshotResponse) Reset() {
 	*x = TakeSnapshotResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[61]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3244,7 +3545,7 @@ func (x *TakeSnapshotResponse) String() string {
 func (*TakeSnapshotResponse) ProtoMessage() {}
 
 func (x *TakeSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[61]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3257,7 +3558,7 @@ func (x *TakeSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *TakeSnapshotResponse) GetSnapshot() *NodeSnapshot {
@@ -3276,7 +3577,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[62]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3288,7 +3589,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[62]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3301,7 +3602,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *DeleteSnapshotRequest) GetHandle() string {
@@ -3319,7 +3620,7 @@ type DeleteSnapshotResponse struct {
 
 func (x *DeleteSnapshotResponse) Reset() {
 	*x = DeleteSnapshotResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[63]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3331,7 +3632,7 @@ func (x *DeleteSnapshotResponse) String() string {
 func (*DeleteSnapshotResponse) ProtoMessage() {}
 
 func (x *DeleteSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[63]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3344,7 +3645,7 @@ func (x *DeleteSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 type ListSnapshotsRequest struct {
@@ -3355,7 +3656,7 @@ type ListSnapshotsRequest struct {
 
 func (x *ListSnapshotsRequest) Reset() {
 	*x = ListSnapshotsRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[64]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3367,7 +3668,7 @@ func (x *ListSnapshotsRequest) String() string {
 func (*ListSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[64]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3380,7 +3681,7 @@ func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 type ListSnapshotsResponse struct {
@@ -3392,7 +3693,7 @@ type ListSnapshotsResponse struct {
 
 func (x *ListSnapshotsResponse) Reset() {
 	*x = ListSnapshotsResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[65]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3404,7 +3705,7 @@ func (x *ListSnapshotsResponse) String() string {
 func (*ListSnapshotsResponse) ProtoMessage() {}
 
 func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[65]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3417,7 +3718,7 @@ func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListSnapshotsResponse) GetSnapshot() *NodeSnapshot {
@@ -3441,7 +3742,7 @@ type RevertVolumeRequest struct {
 
 func (x *RevertVolumeRequest) Reset() {
 	*x = RevertVolumeRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[66]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3453,7 +3754,7 @@ func (x *RevertVolumeRequest) String() string {
 func (*RevertVolumeRequest) ProtoMessage() {}
 
 func (x *RevertVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[66]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3466,7 +3767,7 @@ func (x *RevertVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RevertVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RevertVolumeRequest) GetVolume() *anypb.Any {
@@ -3498,7 +3799,7 @@ type RevertVolumeResponse struct {
 
 func (x *RevertVolumeResponse) Reset() {
 	*x = RevertVolumeResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[67]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3510,7 +3811,7 @@ func (x *RevertVolumeResponse) String() string {
 func (*RevertVolumeResponse) ProtoMessage() {}
 
 func (x *RevertVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[67]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3523,7 +3824,7 @@ func (x *RevertVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertVolumeResponse.ProtoReflect.Descriptor instead.
 func (*RevertVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 type RunBackupJobRequest struct {
@@ -3549,7 +3850,7 @@ type RunBackupJobRequest struct {
 
 func (x *RunBackupJobRequest) Reset() {
 	*x = RunBackupJobRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[68]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3561,7 +3862,7 @@ func (x *RunBackupJobRequest) String() string {
 func (*RunBackupJobRequest) ProtoMessage() {}
 
 func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[68]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3574,7 +3875,7 @@ func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobRequest.ProtoReflect.Descriptor instead.
 func (*RunBackupJobRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RunBackupJobRequest) GetId() string {
@@ -3655,7 +3956,7 @@ type BackupJobVolume struct {
 
 func (x *BackupJobVolume) Reset() {
 	*x = BackupJobVolume{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[69]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3667,7 +3968,7 @@ func (x *BackupJobVolume) String() string {
 func (*BackupJobVolume) ProtoMessage() {}
 
 func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[69]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3680,7 +3981,7 @@ func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobVolume.ProtoReflect.Descriptor instead.
 func (*BackupJobVolume) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *BackupJobVolume) GetVolume() *anypb.Any {
@@ -3728,7 +4029,7 @@ type RunBackupJobResponse struct {
 
 func (x *RunBackupJobResponse) Reset() {
 	*x = RunBackupJobResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[70]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3740,7 +4041,7 @@ func (x *RunBackupJobResponse) String() string {
 func (*RunBackupJobResponse) ProtoMessage() {}
 
 func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[70]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3753,7 +4054,7 @@ func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobResponse.ProtoReflect.Descriptor instead.
 func (*RunBackupJobResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RunBackupJobResponse) GetResults() []*BackupJobResult {
@@ -3791,7 +4092,7 @@ type BackupJobResult struct {
 
 func (x *BackupJobResult) Reset() {
 	*x = BackupJobResult{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[71]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3803,7 +4104,7 @@ func (x *BackupJobResult) String() string {
 func (*BackupJobResult) ProtoMessage() {}
 
 func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[71]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3816,7 +4117,7 @@ func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobResult.ProtoReflect.Descriptor instead.
 func (*BackupJobResult) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *BackupJobResult) GetError() string {
@@ -3915,7 +4216,7 @@ type AccessRepositoryRequest struct {
 
 func (x *AccessRepositoryRequest) Reset() {
 	*x = AccessRepositoryRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[72]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3927,7 +4228,7 @@ func (x *AccessRepositoryRequest) String() string {
 func (*AccessRepositoryRequest) ProtoMessage() {}
 
 func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[72]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3940,7 +4241,7 @@ func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryRequest.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *AccessRepositoryRequest) GetTarget() string {
@@ -4001,7 +4302,7 @@ type AccessRepositoryResponse struct {
 
 func (x *AccessRepositoryResponse) Reset() {
 	*x = AccessRepositoryResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[73]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4013,7 +4314,7 @@ func (x *AccessRepositoryResponse) String() string {
 func (*AccessRepositoryResponse) ProtoMessage() {}
 
 func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[73]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4026,7 +4327,7 @@ func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryResponse.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *AccessRepositoryResponse) GetStatus() int32 {
@@ -4220,12 +4521,13 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x16\n" +
 	"\x06staged\x18\x03 \x01(\bR\x06staged\"D\n" +
 	"\x14FetchImportsResponse\x12,\n" +
-	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\"d\n" +
+	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\"\x89\x01\n" +
 	"\x11ReadVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\vpause_nanos\x18\x02 \x01(\x03R\n" +
 	"pauseNanos\x12\x1a\n" +
-	"\bsnapshot\x18\x03 \x01(\tR\bsnapshot\"J\n" +
+	"\bsnapshot\x18\x03 \x01(\tR\bsnapshot\x12#\n" +
+	"\rvalidate_only\x18\x04 \x01(\bR\fvalidateOnly\"J\n" +
 	"\x12ReadVolumeResponse\x12 \n" +
 	"\vconsistency\x18\x01 \x01(\tR\vconsistency\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\"u\n" +
@@ -4243,7 +4545,23 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\x06volume\x18\x01 \x01(\v2\x14.google.protobuf.AnyR\x06volume\"+\n" +
 	"\x15UndeleteVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x18\n" +
-	"\x16UndeleteVolumeResponse\"\xaf\x02\n" +
+	"\x16UndeleteVolumeResponse\"(\n" +
+	"\x12PurgeVolumeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x15\n" +
+	"\x13PurgeVolumeResponse\"u\n" +
+	"\x12ImportFilesRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
+	"\tclaim_uid\x18\x02 \x01(\tR\bclaimUid\x12\x1a\n" +
+	"\btransfer\x18\x03 \x01(\tR\btransfer\x12\x12\n" +
+	"\x04data\x18\x04 \x01(\fR\x04data\"\x15\n" +
+	"\x13ImportFilesResponse\"f\n" +
+	"\x12ExportFilesRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
+	"\tclaim_uid\x18\x02 \x01(\tR\bclaimUid\x12\x1f\n" +
+	"\vpause_nanos\x18\x03 \x01(\x03R\n" +
+	"pauseNanos\")\n" +
+	"\x13ExportFilesResponse\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\xaf\x02\n" +
 	"\fNodeSnapshot\x12\x16\n" +
 	"\x06handle\x18\x01 \x01(\tR\x06handle\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\tR\x06volume\x12'\n" +
@@ -4324,7 +4642,7 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\fcontent_type\x18\x02 \x01(\tR\vcontentType\x12%\n" +
 	"\x0econtent_length\x18\x03 \x01(\tR\rcontentLength\x12#\n" +
 	"\rcontent_range\x18\x04 \x01(\tR\fcontentRange\x12\x12\n" +
-	"\x04data\x18\x05 \x01(\fR\x04data2\xbe\x19\n" +
+	"\x04data\x18\x05 \x01(\fR\x04data2\xe2\x1b\n" +
 	"\x04Node\x12S\n" +
 	"\x04Logs\x12#.wherry.internal.v1.NodeLogsRequest\x1a$.wherry.internal.v1.NodeLogsResponse0\x01\x12l\n" +
 	"\rListEndedPods\x12,.wherry.internal.v1.NodeListEndedPodsRequest\x1a-.wherry.internal.v1.NodeListEndedPodsResponse\x12b\n" +
@@ -4356,7 +4674,10 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\vWriteVolume\x12&.wherry.internal.v1.WriteVolumeRequest\x1a'.wherry.internal.v1.WriteVolumeResponse(\x01\x12d\n" +
 	"\rDiscardVolume\x12(.wherry.internal.v1.DiscardVolumeRequest\x1a).wherry.internal.v1.DiscardVolumeResponse\x12u\n" +
 	"\x12ListDeletedVolumes\x12-.wherry.internal.v1.ListDeletedVolumesRequest\x1a..wherry.internal.v1.ListDeletedVolumesResponse0\x01\x12g\n" +
-	"\x0eUndeleteVolume\x12).wherry.internal.v1.UndeleteVolumeRequest\x1a*.wherry.internal.v1.UndeleteVolumeResponse\x12a\n" +
+	"\x0eUndeleteVolume\x12).wherry.internal.v1.UndeleteVolumeRequest\x1a*.wherry.internal.v1.UndeleteVolumeResponse\x12^\n" +
+	"\vPurgeVolume\x12&.wherry.internal.v1.PurgeVolumeRequest\x1a'.wherry.internal.v1.PurgeVolumeResponse\x12`\n" +
+	"\vImportFiles\x12&.wherry.internal.v1.ImportFilesRequest\x1a'.wherry.internal.v1.ImportFilesResponse(\x01\x12`\n" +
+	"\vExportFiles\x12&.wherry.internal.v1.ExportFilesRequest\x1a'.wherry.internal.v1.ExportFilesResponse0\x01\x12a\n" +
 	"\fTakeSnapshot\x12'.wherry.internal.v1.TakeSnapshotRequest\x1a(.wherry.internal.v1.TakeSnapshotResponse\x12g\n" +
 	"\x0eDeleteSnapshot\x12).wherry.internal.v1.DeleteSnapshotRequest\x1a*.wherry.internal.v1.DeleteSnapshotResponse\x12f\n" +
 	"\rListSnapshots\x12(.wherry.internal.v1.ListSnapshotsRequest\x1a).wherry.internal.v1.ListSnapshotsResponse0\x01\x12a\n" +
@@ -4378,7 +4699,7 @@ func file_wherry_internal_v1_node_proto_rawDescGZIP() []byte {
 	return file_wherry_internal_v1_node_proto_rawDescData
 }
 
-var file_wherry_internal_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
+var file_wherry_internal_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
 var file_wherry_internal_v1_node_proto_goTypes = []any{
 	(*NodeLogsRequest)(nil),                 // 0: wherry.internal.v1.NodeLogsRequest
 	(*NodeLogsResponse)(nil),                // 1: wherry.internal.v1.NodeLogsResponse
@@ -4439,74 +4760,80 @@ var file_wherry_internal_v1_node_proto_goTypes = []any{
 	(*ListDeletedVolumesResponse)(nil),      // 56: wherry.internal.v1.ListDeletedVolumesResponse
 	(*UndeleteVolumeRequest)(nil),           // 57: wherry.internal.v1.UndeleteVolumeRequest
 	(*UndeleteVolumeResponse)(nil),          // 58: wherry.internal.v1.UndeleteVolumeResponse
-	(*NodeSnapshot)(nil),                    // 59: wherry.internal.v1.NodeSnapshot
-	(*TakeSnapshotRequest)(nil),             // 60: wherry.internal.v1.TakeSnapshotRequest
-	(*TakeSnapshotResponse)(nil),            // 61: wherry.internal.v1.TakeSnapshotResponse
-	(*DeleteSnapshotRequest)(nil),           // 62: wherry.internal.v1.DeleteSnapshotRequest
-	(*DeleteSnapshotResponse)(nil),          // 63: wherry.internal.v1.DeleteSnapshotResponse
-	(*ListSnapshotsRequest)(nil),            // 64: wherry.internal.v1.ListSnapshotsRequest
-	(*ListSnapshotsResponse)(nil),           // 65: wherry.internal.v1.ListSnapshotsResponse
-	(*RevertVolumeRequest)(nil),             // 66: wherry.internal.v1.RevertVolumeRequest
-	(*RevertVolumeResponse)(nil),            // 67: wherry.internal.v1.RevertVolumeResponse
-	(*RunBackupJobRequest)(nil),             // 68: wherry.internal.v1.RunBackupJobRequest
-	(*BackupJobVolume)(nil),                 // 69: wherry.internal.v1.BackupJobVolume
-	(*RunBackupJobResponse)(nil),            // 70: wherry.internal.v1.RunBackupJobResponse
-	(*BackupJobResult)(nil),                 // 71: wherry.internal.v1.BackupJobResult
-	(*AccessRepositoryRequest)(nil),         // 72: wherry.internal.v1.AccessRepositoryRequest
-	(*AccessRepositoryResponse)(nil),        // 73: wherry.internal.v1.AccessRepositoryResponse
-	(*wherryv1.LogsRequest)(nil),            // 74: wherry.v1.LogsRequest
-	(*wherryv1.ListEndedPodsRequest)(nil),   // 75: wherry.v1.ListEndedPodsRequest
-	(*wherryv1.EndedPod)(nil),               // 76: wherry.v1.EndedPod
-	(*wherryv1.ExecRequest)(nil),            // 77: wherry.v1.ExecRequest
-	(*wherryv1.ExecResponse)(nil),           // 78: wherry.v1.ExecResponse
-	(*wherryv1.GetUsageRequest)(nil),        // 79: wherry.v1.GetUsageRequest
-	(*wherryv1.GetUsageResponse)(nil),       // 80: wherry.v1.GetUsageResponse
-	(wherryv1.Daemon)(0),                    // 81: wherry.v1.Daemon
-	(*wherryv1.DiagnoseDaemonResponse)(nil), // 82: wherry.v1.DiagnoseDaemonResponse
-	(*wherryv1.NodeImage)(nil),              // 83: wherry.v1.NodeImage
-	(wherryv1.ImagePull)(0),                 // 84: wherry.v1.ImagePull
-	(*wherryv1.ImageDetails)(nil),           // 85: wherry.v1.ImageDetails
-	(*wherryv1.VerifiedImage)(nil),          // 86: wherry.v1.VerifiedImage
-	(*wherryv1.ArchivedImage)(nil),          // 87: wherry.v1.ArchivedImage
-	(*anypb.Any)(nil),                       // 88: google.protobuf.Any
+	(*PurgeVolumeRequest)(nil),              // 59: wherry.internal.v1.PurgeVolumeRequest
+	(*PurgeVolumeResponse)(nil),             // 60: wherry.internal.v1.PurgeVolumeResponse
+	(*ImportFilesRequest)(nil),              // 61: wherry.internal.v1.ImportFilesRequest
+	(*ImportFilesResponse)(nil),             // 62: wherry.internal.v1.ImportFilesResponse
+	(*ExportFilesRequest)(nil),              // 63: wherry.internal.v1.ExportFilesRequest
+	(*ExportFilesResponse)(nil),             // 64: wherry.internal.v1.ExportFilesResponse
+	(*NodeSnapshot)(nil),                    // 65: wherry.internal.v1.NodeSnapshot
+	(*TakeSnapshotRequest)(nil),             // 66: wherry.internal.v1.TakeSnapshotRequest
+	(*TakeSnapshotResponse)(nil),            // 67: wherry.internal.v1.TakeSnapshotResponse
+	(*DeleteSnapshotRequest)(nil),           // 68: wherry.internal.v1.DeleteSnapshotRequest
+	(*DeleteSnapshotResponse)(nil),          // 69: wherry.internal.v1.DeleteSnapshotResponse
+	(*ListSnapshotsRequest)(nil),            // 70: wherry.internal.v1.ListSnapshotsRequest
+	(*ListSnapshotsResponse)(nil),           // 71: wherry.internal.v1.ListSnapshotsResponse
+	(*RevertVolumeRequest)(nil),             // 72: wherry.internal.v1.RevertVolumeRequest
+	(*RevertVolumeResponse)(nil),            // 73: wherry.internal.v1.RevertVolumeResponse
+	(*RunBackupJobRequest)(nil),             // 74: wherry.internal.v1.RunBackupJobRequest
+	(*BackupJobVolume)(nil),                 // 75: wherry.internal.v1.BackupJobVolume
+	(*RunBackupJobResponse)(nil),            // 76: wherry.internal.v1.RunBackupJobResponse
+	(*BackupJobResult)(nil),                 // 77: wherry.internal.v1.BackupJobResult
+	(*AccessRepositoryRequest)(nil),         // 78: wherry.internal.v1.AccessRepositoryRequest
+	(*AccessRepositoryResponse)(nil),        // 79: wherry.internal.v1.AccessRepositoryResponse
+	(*wherryv1.LogsRequest)(nil),            // 80: wherry.v1.LogsRequest
+	(*wherryv1.ListEndedPodsRequest)(nil),   // 81: wherry.v1.ListEndedPodsRequest
+	(*wherryv1.EndedPod)(nil),               // 82: wherry.v1.EndedPod
+	(*wherryv1.ExecRequest)(nil),            // 83: wherry.v1.ExecRequest
+	(*wherryv1.ExecResponse)(nil),           // 84: wherry.v1.ExecResponse
+	(*wherryv1.GetUsageRequest)(nil),        // 85: wherry.v1.GetUsageRequest
+	(*wherryv1.GetUsageResponse)(nil),       // 86: wherry.v1.GetUsageResponse
+	(wherryv1.Daemon)(0),                    // 87: wherry.v1.Daemon
+	(*wherryv1.DiagnoseDaemonResponse)(nil), // 88: wherry.v1.DiagnoseDaemonResponse
+	(*wherryv1.NodeImage)(nil),              // 89: wherry.v1.NodeImage
+	(wherryv1.ImagePull)(0),                 // 90: wherry.v1.ImagePull
+	(*wherryv1.ImageDetails)(nil),           // 91: wherry.v1.ImageDetails
+	(*wherryv1.VerifiedImage)(nil),          // 92: wherry.v1.VerifiedImage
+	(*wherryv1.ArchivedImage)(nil),          // 93: wherry.v1.ArchivedImage
+	(*anypb.Any)(nil),                       // 94: google.protobuf.Any
 }
 var file_wherry_internal_v1_node_proto_depIdxs = []int32{
-	74, // 0: wherry.internal.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
-	75, // 1: wherry.internal.v1.NodeListEndedPodsRequest.request:type_name -> wherry.v1.ListEndedPodsRequest
-	76, // 2: wherry.internal.v1.NodeListEndedPodsResponse.pods:type_name -> wherry.v1.EndedPod
-	74, // 3: wherry.internal.v1.NodeEndedLogsRequest.request:type_name -> wherry.v1.LogsRequest
-	77, // 4: wherry.internal.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
-	78, // 5: wherry.internal.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
+	80, // 0: wherry.internal.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	81, // 1: wherry.internal.v1.NodeListEndedPodsRequest.request:type_name -> wherry.v1.ListEndedPodsRequest
+	82, // 2: wherry.internal.v1.NodeListEndedPodsResponse.pods:type_name -> wherry.v1.EndedPod
+	80, // 3: wherry.internal.v1.NodeEndedLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	83, // 4: wherry.internal.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
+	84, // 5: wherry.internal.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
 	9,  // 6: wherry.internal.v1.DialRequest.start:type_name -> wherry.internal.v1.DialStart
 	13, // 7: wherry.internal.v1.UsageResponse.node:type_name -> wherry.internal.v1.Usage
 	14, // 8: wherry.internal.v1.UsageResponse.pods:type_name -> wherry.internal.v1.PodUsage
 	15, // 9: wherry.internal.v1.PodUsage.containers:type_name -> wherry.internal.v1.ContainerUsage
 	13, // 10: wherry.internal.v1.ContainerUsage.usage:type_name -> wherry.internal.v1.Usage
-	79, // 11: wherry.internal.v1.HistoryRequest.request:type_name -> wherry.v1.GetUsageRequest
-	80, // 12: wherry.internal.v1.HistoryResponse.response:type_name -> wherry.v1.GetUsageResponse
-	81, // 13: wherry.internal.v1.NodeDiagnoseRequest.daemon:type_name -> wherry.v1.Daemon
-	82, // 14: wherry.internal.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseDaemonResponse
-	83, // 15: wherry.internal.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
-	83, // 16: wherry.internal.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
-	84, // 17: wherry.internal.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
-	85, // 18: wherry.internal.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
+	85, // 11: wherry.internal.v1.HistoryRequest.request:type_name -> wherry.v1.GetUsageRequest
+	86, // 12: wherry.internal.v1.HistoryResponse.response:type_name -> wherry.v1.GetUsageResponse
+	87, // 13: wherry.internal.v1.NodeDiagnoseRequest.daemon:type_name -> wherry.v1.Daemon
+	88, // 14: wherry.internal.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseDaemonResponse
+	89, // 15: wherry.internal.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
+	89, // 16: wherry.internal.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
+	90, // 17: wherry.internal.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
+	91, // 18: wherry.internal.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
 	30, // 19: wherry.internal.v1.ResolveTagResponse.failure:type_name -> wherry.internal.v1.RegistryFailure
 	30, // 20: wherry.internal.v1.FindNewerTagsResponse.failure:type_name -> wherry.internal.v1.RegistryFailure
-	83, // 21: wherry.internal.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
-	86, // 22: wherry.internal.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
-	87, // 23: wherry.internal.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
-	87, // 24: wherry.internal.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
-	83, // 25: wherry.internal.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
-	88, // 26: wherry.internal.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
-	88, // 27: wherry.internal.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
-	88, // 28: wherry.internal.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
-	88, // 29: wherry.internal.v1.TakeSnapshotRequest.volume:type_name -> google.protobuf.Any
-	59, // 30: wherry.internal.v1.TakeSnapshotResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
-	59, // 31: wherry.internal.v1.ListSnapshotsResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
-	88, // 32: wherry.internal.v1.RevertVolumeRequest.volume:type_name -> google.protobuf.Any
-	69, // 33: wherry.internal.v1.RunBackupJobRequest.volumes:type_name -> wherry.internal.v1.BackupJobVolume
-	88, // 34: wherry.internal.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
-	71, // 35: wherry.internal.v1.RunBackupJobResponse.results:type_name -> wherry.internal.v1.BackupJobResult
+	89, // 21: wherry.internal.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
+	92, // 22: wherry.internal.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
+	93, // 23: wherry.internal.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
+	93, // 24: wherry.internal.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
+	89, // 25: wherry.internal.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
+	94, // 26: wherry.internal.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
+	94, // 27: wherry.internal.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
+	94, // 28: wherry.internal.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
+	94, // 29: wherry.internal.v1.TakeSnapshotRequest.volume:type_name -> google.protobuf.Any
+	65, // 30: wherry.internal.v1.TakeSnapshotResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
+	65, // 31: wherry.internal.v1.ListSnapshotsResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
+	94, // 32: wherry.internal.v1.RevertVolumeRequest.volume:type_name -> google.protobuf.Any
+	75, // 33: wherry.internal.v1.RunBackupJobRequest.volumes:type_name -> wherry.internal.v1.BackupJobVolume
+	94, // 34: wherry.internal.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
+	77, // 35: wherry.internal.v1.RunBackupJobResponse.results:type_name -> wherry.internal.v1.BackupJobResult
 	0,  // 36: wherry.internal.v1.Node.Logs:input_type -> wherry.internal.v1.NodeLogsRequest
 	2,  // 37: wherry.internal.v1.Node.ListEndedPods:input_type -> wherry.internal.v1.NodeListEndedPodsRequest
 	4,  // 38: wherry.internal.v1.Node.EndedLogs:input_type -> wherry.internal.v1.NodeEndedLogsRequest
@@ -4534,49 +4861,55 @@ var file_wherry_internal_v1_node_proto_depIdxs = []int32{
 	53, // 60: wherry.internal.v1.Node.DiscardVolume:input_type -> wherry.internal.v1.DiscardVolumeRequest
 	55, // 61: wherry.internal.v1.Node.ListDeletedVolumes:input_type -> wherry.internal.v1.ListDeletedVolumesRequest
 	57, // 62: wherry.internal.v1.Node.UndeleteVolume:input_type -> wherry.internal.v1.UndeleteVolumeRequest
-	60, // 63: wherry.internal.v1.Node.TakeSnapshot:input_type -> wherry.internal.v1.TakeSnapshotRequest
-	62, // 64: wherry.internal.v1.Node.DeleteSnapshot:input_type -> wherry.internal.v1.DeleteSnapshotRequest
-	64, // 65: wherry.internal.v1.Node.ListSnapshots:input_type -> wherry.internal.v1.ListSnapshotsRequest
-	66, // 66: wherry.internal.v1.Node.RevertVolume:input_type -> wherry.internal.v1.RevertVolumeRequest
-	68, // 67: wherry.internal.v1.Node.RunBackupJob:input_type -> wherry.internal.v1.RunBackupJobRequest
-	72, // 68: wherry.internal.v1.Node.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
-	72, // 69: wherry.internal.v1.JobRepositories.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
-	1,  // 70: wherry.internal.v1.Node.Logs:output_type -> wherry.internal.v1.NodeLogsResponse
-	3,  // 71: wherry.internal.v1.Node.ListEndedPods:output_type -> wherry.internal.v1.NodeListEndedPodsResponse
-	5,  // 72: wherry.internal.v1.Node.EndedLogs:output_type -> wherry.internal.v1.NodeEndedLogsResponse
-	7,  // 73: wherry.internal.v1.Node.Exec:output_type -> wherry.internal.v1.NodeExecResponse
-	10, // 74: wherry.internal.v1.Node.Dial:output_type -> wherry.internal.v1.DialResponse
-	12, // 75: wherry.internal.v1.Node.Usage:output_type -> wherry.internal.v1.UsageResponse
-	17, // 76: wherry.internal.v1.Node.History:output_type -> wherry.internal.v1.HistoryResponse
-	19, // 77: wherry.internal.v1.Node.Diagnose:output_type -> wherry.internal.v1.NodeDiagnoseResponse
-	21, // 78: wherry.internal.v1.Node.ListImages:output_type -> wherry.internal.v1.NodeListImagesResponse
-	23, // 79: wherry.internal.v1.Node.PullImage:output_type -> wherry.internal.v1.NodePullImageResponse
-	25, // 80: wherry.internal.v1.Node.InspectImage:output_type -> wherry.internal.v1.NodeInspectImageResponse
-	27, // 81: wherry.internal.v1.Node.ResolveTag:output_type -> wherry.internal.v1.ResolveTagResponse
-	29, // 82: wherry.internal.v1.Node.FindNewerTags:output_type -> wherry.internal.v1.FindNewerTagsResponse
-	32, // 83: wherry.internal.v1.Node.RemoveImage:output_type -> wherry.internal.v1.NodeRemoveImageResponse
-	34, // 84: wherry.internal.v1.Node.PruneImages:output_type -> wherry.internal.v1.NodePruneImagesResponse
-	36, // 85: wherry.internal.v1.Node.VerifyImages:output_type -> wherry.internal.v1.NodeVerifyImagesResponse
-	38, // 86: wherry.internal.v1.Node.ExportImage:output_type -> wherry.internal.v1.NodeExportImageResponse
-	40, // 87: wherry.internal.v1.Node.HasImage:output_type -> wherry.internal.v1.HasImageResponse
-	42, // 88: wherry.internal.v1.Node.ReadBlob:output_type -> wherry.internal.v1.ReadBlobResponse
-	44, // 89: wherry.internal.v1.Node.MissingLayers:output_type -> wherry.internal.v1.MissingLayersResponse
-	46, // 90: wherry.internal.v1.Node.StageImage:output_type -> wherry.internal.v1.StageImageResponse
-	48, // 91: wherry.internal.v1.Node.FetchImports:output_type -> wherry.internal.v1.FetchImportsResponse
-	50, // 92: wherry.internal.v1.Node.ReadVolume:output_type -> wherry.internal.v1.ReadVolumeResponse
-	52, // 93: wherry.internal.v1.Node.WriteVolume:output_type -> wherry.internal.v1.WriteVolumeResponse
-	54, // 94: wherry.internal.v1.Node.DiscardVolume:output_type -> wherry.internal.v1.DiscardVolumeResponse
-	56, // 95: wherry.internal.v1.Node.ListDeletedVolumes:output_type -> wherry.internal.v1.ListDeletedVolumesResponse
-	58, // 96: wherry.internal.v1.Node.UndeleteVolume:output_type -> wherry.internal.v1.UndeleteVolumeResponse
-	61, // 97: wherry.internal.v1.Node.TakeSnapshot:output_type -> wherry.internal.v1.TakeSnapshotResponse
-	63, // 98: wherry.internal.v1.Node.DeleteSnapshot:output_type -> wherry.internal.v1.DeleteSnapshotResponse
-	65, // 99: wherry.internal.v1.Node.ListSnapshots:output_type -> wherry.internal.v1.ListSnapshotsResponse
-	67, // 100: wherry.internal.v1.Node.RevertVolume:output_type -> wherry.internal.v1.RevertVolumeResponse
-	70, // 101: wherry.internal.v1.Node.RunBackupJob:output_type -> wherry.internal.v1.RunBackupJobResponse
-	73, // 102: wherry.internal.v1.Node.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
-	73, // 103: wherry.internal.v1.JobRepositories.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
-	70, // [70:104] is the sub-list for method output_type
-	36, // [36:70] is the sub-list for method input_type
+	59, // 63: wherry.internal.v1.Node.PurgeVolume:input_type -> wherry.internal.v1.PurgeVolumeRequest
+	61, // 64: wherry.internal.v1.Node.ImportFiles:input_type -> wherry.internal.v1.ImportFilesRequest
+	63, // 65: wherry.internal.v1.Node.ExportFiles:input_type -> wherry.internal.v1.ExportFilesRequest
+	66, // 66: wherry.internal.v1.Node.TakeSnapshot:input_type -> wherry.internal.v1.TakeSnapshotRequest
+	68, // 67: wherry.internal.v1.Node.DeleteSnapshot:input_type -> wherry.internal.v1.DeleteSnapshotRequest
+	70, // 68: wherry.internal.v1.Node.ListSnapshots:input_type -> wherry.internal.v1.ListSnapshotsRequest
+	72, // 69: wherry.internal.v1.Node.RevertVolume:input_type -> wherry.internal.v1.RevertVolumeRequest
+	74, // 70: wherry.internal.v1.Node.RunBackupJob:input_type -> wherry.internal.v1.RunBackupJobRequest
+	78, // 71: wherry.internal.v1.Node.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
+	78, // 72: wherry.internal.v1.JobRepositories.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
+	1,  // 73: wherry.internal.v1.Node.Logs:output_type -> wherry.internal.v1.NodeLogsResponse
+	3,  // 74: wherry.internal.v1.Node.ListEndedPods:output_type -> wherry.internal.v1.NodeListEndedPodsResponse
+	5,  // 75: wherry.internal.v1.Node.EndedLogs:output_type -> wherry.internal.v1.NodeEndedLogsResponse
+	7,  // 76: wherry.internal.v1.Node.Exec:output_type -> wherry.internal.v1.NodeExecResponse
+	10, // 77: wherry.internal.v1.Node.Dial:output_type -> wherry.internal.v1.DialResponse
+	12, // 78: wherry.internal.v1.Node.Usage:output_type -> wherry.internal.v1.UsageResponse
+	17, // 79: wherry.internal.v1.Node.History:output_type -> wherry.internal.v1.HistoryResponse
+	19, // 80: wherry.internal.v1.Node.Diagnose:output_type -> wherry.internal.v1.NodeDiagnoseResponse
+	21, // 81: wherry.internal.v1.Node.ListImages:output_type -> wherry.internal.v1.NodeListImagesResponse
+	23, // 82: wherry.internal.v1.Node.PullImage:output_type -> wherry.internal.v1.NodePullImageResponse
+	25, // 83: wherry.internal.v1.Node.InspectImage:output_type -> wherry.internal.v1.NodeInspectImageResponse
+	27, // 84: wherry.internal.v1.Node.ResolveTag:output_type -> wherry.internal.v1.ResolveTagResponse
+	29, // 85: wherry.internal.v1.Node.FindNewerTags:output_type -> wherry.internal.v1.FindNewerTagsResponse
+	32, // 86: wherry.internal.v1.Node.RemoveImage:output_type -> wherry.internal.v1.NodeRemoveImageResponse
+	34, // 87: wherry.internal.v1.Node.PruneImages:output_type -> wherry.internal.v1.NodePruneImagesResponse
+	36, // 88: wherry.internal.v1.Node.VerifyImages:output_type -> wherry.internal.v1.NodeVerifyImagesResponse
+	38, // 89: wherry.internal.v1.Node.ExportImage:output_type -> wherry.internal.v1.NodeExportImageResponse
+	40, // 90: wherry.internal.v1.Node.HasImage:output_type -> wherry.internal.v1.HasImageResponse
+	42, // 91: wherry.internal.v1.Node.ReadBlob:output_type -> wherry.internal.v1.ReadBlobResponse
+	44, // 92: wherry.internal.v1.Node.MissingLayers:output_type -> wherry.internal.v1.MissingLayersResponse
+	46, // 93: wherry.internal.v1.Node.StageImage:output_type -> wherry.internal.v1.StageImageResponse
+	48, // 94: wherry.internal.v1.Node.FetchImports:output_type -> wherry.internal.v1.FetchImportsResponse
+	50, // 95: wherry.internal.v1.Node.ReadVolume:output_type -> wherry.internal.v1.ReadVolumeResponse
+	52, // 96: wherry.internal.v1.Node.WriteVolume:output_type -> wherry.internal.v1.WriteVolumeResponse
+	54, // 97: wherry.internal.v1.Node.DiscardVolume:output_type -> wherry.internal.v1.DiscardVolumeResponse
+	56, // 98: wherry.internal.v1.Node.ListDeletedVolumes:output_type -> wherry.internal.v1.ListDeletedVolumesResponse
+	58, // 99: wherry.internal.v1.Node.UndeleteVolume:output_type -> wherry.internal.v1.UndeleteVolumeResponse
+	60, // 100: wherry.internal.v1.Node.PurgeVolume:output_type -> wherry.internal.v1.PurgeVolumeResponse
+	62, // 101: wherry.internal.v1.Node.ImportFiles:output_type -> wherry.internal.v1.ImportFilesResponse
+	64, // 102: wherry.internal.v1.Node.ExportFiles:output_type -> wherry.internal.v1.ExportFilesResponse
+	67, // 103: wherry.internal.v1.Node.TakeSnapshot:output_type -> wherry.internal.v1.TakeSnapshotResponse
+	69, // 104: wherry.internal.v1.Node.DeleteSnapshot:output_type -> wherry.internal.v1.DeleteSnapshotResponse
+	71, // 105: wherry.internal.v1.Node.ListSnapshots:output_type -> wherry.internal.v1.ListSnapshotsResponse
+	73, // 106: wherry.internal.v1.Node.RevertVolume:output_type -> wherry.internal.v1.RevertVolumeResponse
+	76, // 107: wherry.internal.v1.Node.RunBackupJob:output_type -> wherry.internal.v1.RunBackupJobResponse
+	79, // 108: wherry.internal.v1.Node.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
+	79, // 109: wherry.internal.v1.JobRepositories.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
+	73, // [73:110] is the sub-list for method output_type
+	36, // [36:73] is the sub-list for method input_type
 	36, // [36:36] is the sub-list for extension type_name
 	36, // [36:36] is the sub-list for extension extendee
 	0,  // [0:36] is the sub-list for field type_name
@@ -4593,7 +4926,7 @@ func file_wherry_internal_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_internal_v1_node_proto_rawDesc), len(file_wherry_internal_v1_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   74,
+			NumMessages:   80,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -46,6 +46,9 @@ const (
 	Node_DiscardVolume_FullMethodName      = "/wherry.internal.v1.Node/DiscardVolume"
 	Node_ListDeletedVolumes_FullMethodName = "/wherry.internal.v1.Node/ListDeletedVolumes"
 	Node_UndeleteVolume_FullMethodName     = "/wherry.internal.v1.Node/UndeleteVolume"
+	Node_PurgeVolume_FullMethodName        = "/wherry.internal.v1.Node/PurgeVolume"
+	Node_ImportFiles_FullMethodName        = "/wherry.internal.v1.Node/ImportFiles"
+	Node_ExportFiles_FullMethodName        = "/wherry.internal.v1.Node/ExportFiles"
 	Node_TakeSnapshot_FullMethodName       = "/wherry.internal.v1.Node/TakeSnapshot"
 	Node_DeleteSnapshot_FullMethodName     = "/wherry.internal.v1.Node/DeleteSnapshot"
 	Node_ListSnapshots_FullMethodName      = "/wherry.internal.v1.Node/ListSnapshots"
@@ -116,6 +119,13 @@ type NodeClient interface {
 	ListDeletedVolumes(ctx context.Context, in *ListDeletedVolumesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListDeletedVolumesResponse], error)
 	// UndeleteVolume takes a volume's data out of the trash.
 	UndeleteVolume(ctx context.Context, in *UndeleteVolumeRequest, opts ...grpc.CallOption) (*UndeleteVolumeResponse, error)
+	// PurgeVolume removes a volume's data from the trash for good.
+	PurgeVolume(ctx context.Context, in *PurgeVolumeRequest, opts ...grpc.CallOption) (*PurgeVolumeResponse, error)
+	// ImportFiles gives a volume the files of a tar archive, and then moves its former data
+	// to the trash.
+	ImportFiles(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ImportFilesRequest, ImportFilesResponse], error)
+	// ExportFiles streams a volume's files as a tar archive.
+	ExportFiles(ctx context.Context, in *ExportFilesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportFilesResponse], error)
 	// TakeSnapshot stores a crash-consistent copy of a volume on the node's disk. If the
 	// snapshot exists already, the call only describes it.
 	TakeSnapshot(ctx context.Context, in *TakeSnapshotRequest, opts ...grpc.CallOption) (*TakeSnapshotResponse, error)
@@ -488,6 +498,48 @@ func (c *nodeClient) UndeleteVolume(ctx context.Context, in *UndeleteVolumeReque
 	return out, nil
 }
 
+func (c *nodeClient) PurgeVolume(ctx context.Context, in *PurgeVolumeRequest, opts ...grpc.CallOption) (*PurgeVolumeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PurgeVolumeResponse)
+	err := c.cc.Invoke(ctx, Node_PurgeVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeClient) ImportFiles(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ImportFilesRequest, ImportFilesResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[11], Node_ImportFiles_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ImportFilesRequest, ImportFilesResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Node_ImportFilesClient = grpc.ClientStreamingClient[ImportFilesRequest, ImportFilesResponse]
+
+func (c *nodeClient) ExportFiles(ctx context.Context, in *ExportFilesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportFilesResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[12], Node_ExportFiles_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ExportFilesRequest, ExportFilesResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Node_ExportFilesClient = grpc.ServerStreamingClient[ExportFilesResponse]
+
 func (c *nodeClient) TakeSnapshot(ctx context.Context, in *TakeSnapshotRequest, opts ...grpc.CallOption) (*TakeSnapshotResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(TakeSnapshotResponse)
@@ -510,7 +562,7 @@ func (c *nodeClient) DeleteSnapshot(ctx context.Context, in *DeleteSnapshotReque
 
 func (c *nodeClient) ListSnapshots(ctx context.Context, in *ListSnapshotsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListSnapshotsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[11], Node_ListSnapshots_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[13], Node_ListSnapshots_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -549,7 +601,7 @@ func (c *nodeClient) RunBackupJob(ctx context.Context, in *RunBackupJobRequest, 
 
 func (c *nodeClient) AccessRepository(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AccessRepositoryRequest, AccessRepositoryResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[12], Node_AccessRepository_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[14], Node_AccessRepository_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -622,6 +674,13 @@ type NodeServer interface {
 	ListDeletedVolumes(*ListDeletedVolumesRequest, grpc.ServerStreamingServer[ListDeletedVolumesResponse]) error
 	// UndeleteVolume takes a volume's data out of the trash.
 	UndeleteVolume(context.Context, *UndeleteVolumeRequest) (*UndeleteVolumeResponse, error)
+	// PurgeVolume removes a volume's data from the trash for good.
+	PurgeVolume(context.Context, *PurgeVolumeRequest) (*PurgeVolumeResponse, error)
+	// ImportFiles gives a volume the files of a tar archive, and then moves its former data
+	// to the trash.
+	ImportFiles(grpc.ClientStreamingServer[ImportFilesRequest, ImportFilesResponse]) error
+	// ExportFiles streams a volume's files as a tar archive.
+	ExportFiles(*ExportFilesRequest, grpc.ServerStreamingServer[ExportFilesResponse]) error
 	// TakeSnapshot stores a crash-consistent copy of a volume on the node's disk. If the
 	// snapshot exists already, the call only describes it.
 	TakeSnapshot(context.Context, *TakeSnapshotRequest) (*TakeSnapshotResponse, error)
@@ -729,6 +788,15 @@ func (UnimplementedNodeServer) ListDeletedVolumes(*ListDeletedVolumesRequest, gr
 }
 func (UnimplementedNodeServer) UndeleteVolume(context.Context, *UndeleteVolumeRequest) (*UndeleteVolumeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UndeleteVolume not implemented")
+}
+func (UnimplementedNodeServer) PurgeVolume(context.Context, *PurgeVolumeRequest) (*PurgeVolumeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PurgeVolume not implemented")
+}
+func (UnimplementedNodeServer) ImportFiles(grpc.ClientStreamingServer[ImportFilesRequest, ImportFilesResponse]) error {
+	return status.Error(codes.Unimplemented, "method ImportFiles not implemented")
+}
+func (UnimplementedNodeServer) ExportFiles(*ExportFilesRequest, grpc.ServerStreamingServer[ExportFilesResponse]) error {
+	return status.Error(codes.Unimplemented, "method ExportFiles not implemented")
 }
 func (UnimplementedNodeServer) TakeSnapshot(context.Context, *TakeSnapshotRequest) (*TakeSnapshotResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method TakeSnapshot not implemented")
@@ -1162,6 +1230,42 @@ func _Node_UndeleteVolume_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Node_PurgeVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PurgeVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).PurgeVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_PurgeVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).PurgeVolume(ctx, req.(*PurgeVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Node_ImportFiles_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(NodeServer).ImportFiles(&grpc.GenericServerStream[ImportFilesRequest, ImportFilesResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Node_ImportFilesServer = grpc.ClientStreamingServer[ImportFilesRequest, ImportFilesResponse]
+
+func _Node_ExportFiles_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ExportFilesRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(NodeServer).ExportFiles(m, &grpc.GenericServerStream[ExportFilesRequest, ExportFilesResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Node_ExportFilesServer = grpc.ServerStreamingServer[ExportFilesResponse]
+
 func _Node_TakeSnapshot_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(TakeSnapshotRequest)
 	if err := dec(in); err != nil {
@@ -1324,6 +1428,10 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Node_UndeleteVolume_Handler,
 		},
 		{
+			MethodName: "PurgeVolume",
+			Handler:    _Node_PurgeVolume_Handler,
+		},
+		{
 			MethodName: "TakeSnapshot",
 			Handler:    _Node_TakeSnapshot_Handler,
 		},
@@ -1397,6 +1505,16 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "ListDeletedVolumes",
 			Handler:       _Node_ListDeletedVolumes_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "ImportFiles",
+			Handler:       _Node_ImportFiles_Handler,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "ExportFiles",
+			Handler:       _Node_ExportFiles_Handler,
 			ServerStreams: true,
 		},
 		{

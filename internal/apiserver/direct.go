@@ -49,6 +49,21 @@ func (d *Direct) object(v api.Value, err error) (api.Object, error) {
 	return d.s.codec.Decode(v.Record)
 }
 
+// Get returns an object, which the caller must not change.
+func (d *Direct) Get(ctx context.Context, t api.Target) (api.Object, error) {
+	return d.object(d.s.Get(ctx, d.user, t, api.GetOptions{}))
+}
+
+// CheckUpdate returns the error with which Update would fail. It changes nothing.
+func (d *Direct) CheckUpdate(ctx context.Context, obj api.Object) error {
+	t, err := d.target(obj, "")
+	if err != nil {
+		return err
+	}
+	_, err = d.s.Update(ctx, d.user, t, obj, api.WriteOptions{DryRun: true})
+	return err
+}
+
 // Create implements reconcile.Writer.
 func (d *Direct) Create(ctx context.Context, obj api.Object) (api.Object, error) {
 	t, err := d.target(obj, "")
@@ -183,7 +198,7 @@ func (d *Direct) Rescale(ctx context.Context, obj api.Object, replicas int32) er
 	return err
 }
 
-// List returns the selected objects of a resource. Controllers use it for kinds that are not stored.
+// List returns the selected objects of a resource. The caller must not change them.
 func (d *Direct) List(ctx context.Context, t api.Target, sel api.Selection) ([]api.Object, error) {
 	p, err := d.s.List(ctx, d.user, t, api.ListOptions{Selection: sel})
 	if err != nil {

@@ -20,6 +20,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
 const claimKind = "PersistentVolumeClaim"
@@ -102,7 +103,7 @@ func (r *restorer) planAll(ctx context.Context, objects []*backupObject) ([]*res
 			return nil, err
 		}
 		if c.deleting {
-			return nil, r.volumes.errDeleting(ctx, c.claim, c.present)
+			return nil, r.volumes.ops().ErrDeleting(ctx, c.claim, c.present)
 		}
 		c.presentLost, err = r.dataLost(ctx, c.present)
 		if err != nil {
@@ -183,12 +184,12 @@ func (r *restorer) planWithoutPoint(ctx context.Context, c *recoveryPoints, o *b
 		return fmt.Errorf("read %v from the backup: %w", o, err)
 	}
 	pv, err := claims.VolumeOf(former, func(name string) (*corev1.PersistentVolume, error) {
-		return r.volumes.volume(ctx, name)
+		return r.volumes.ops().Volume(ctx, name)
 	})
 	switch {
 	case err != nil && !lacksVolume(err):
 		return err
-	case err == nil && isReleased(pv):
+	case err == nil && transfers.IsReleased(pv):
 		o.retained = pv
 		return unstructured.SetNestedField(o.Object, pv.Name, "spec", "volumeName")
 	default:
@@ -199,8 +200,8 @@ func (r *restorer) planWithoutPoint(ctx context.Context, c *recoveryPoints, o *b
 
 // reserve lets the next claim with its former name have a released volume.
 func (r *restorer) reserve(ctx context.Context, released *corev1.PersistentVolume) error {
-	_, err := r.volumes.update(ctx, released.Name, func(pv *corev1.PersistentVolume) (*corev1.PersistentVolume, error) {
-		if !samePlace(pv, released) {
+	_, err := r.volumes.ops().Update(ctx, released.Name, func(pv *corev1.PersistentVolume) (*corev1.PersistentVolume, error) {
+		if !transfers.SamePlace(pv, released) {
 			return nil, fmt.Errorf("volume %s has changed meanwhile: repeat the command", pv.Name)
 		}
 		pv.Spec.ClaimRef.UID = ""
@@ -217,7 +218,7 @@ func (r *restorer) warnOfTrash(ctx context.Context) {
 		return
 	}
 	for i := range gone {
-		if _, name := gone[i].claim(); name != "" {
+		if _, name := gone[i].Claim(); name != "" {
 			r.warn("the cluster still has the deleted claim " + r.describeDeleted(&gone[i]))
 		}
 	}
@@ -225,17 +226,17 @@ func (r *restorer) warnOfTrash(ctx context.Context) {
 
 // describeDeleted names the claim of deleted data, and the command that brings it back.
 func (r *restorer) describeDeleted(data *deleted) string {
-	_, name := data.claim()
+	_, name := data.Claim()
 	d := pointOfDeleted(data, "")
 	return fmt.Sprintf("%s, whose data (%s old, %s) are on node %s: `wherry -n %s volume undelete %[1]s` brings it back",
-		name, d.age(), size(d.bytes), data.node, r.volumes.namespace)
+		name, d.age(), size(d.bytes), data.Node, r.volumes.namespace)
 }
 
 // warnOfLaterClaims names the deleted claims that the backup of the namespace lacks.
 func (r *restorer) warnOfLaterClaims(objects []*backupObject) {
 	for i := range r.inventory.deleted {
 		d := pointOfDeleted(&r.inventory.deleted[i], "")
-		_, name := d.deleted.claim()
+		_, name := d.deleted.Claim()
 		known := func(o *backupObject) bool {
 			if o.GetKind() != claimKind {
 				return false
@@ -271,7 +272,7 @@ func (r *restorer) warnOfOtherBackups(objects []*backupObject) {
 }
 
 // checkEvictions evicts pods in a dry run.
-func (r *restorer) checkEvictions(ctx context.Context, pods []corev1.Pod) error {
+func (r *restorer) checkEvictions(ctx context.Context, pods []*corev1.Pod) error {
 	for _, pod := range pods {
 		if pod.Spec.NodeName == "" || pod.DeletionTimestamp != nil {
 			continue
@@ -300,13 +301,13 @@ func (r *restorer) requestAll(ctx context.Context, restores []*restoration) erro
 	}
 	begun := func(t claims.Transfer) bool { return t.State == claims.Restoring }
 	for _, requested := range restores {
-		err := r.volumes.follow(ctx, requested.transfer, begun)
-		unused := requested.claim.UID != "" && len(requested.users) == 0
-		if errors.Is(err, errGivenUp) && unused { // the claim is as it was, and await says why
+		err := r.volumes.ops().Follow(ctx, requested.transfer, begun)
+		unused := requested.Claim.UID != "" && len(requested.users) == 0
+		if errors.Is(err, transfers.ErrGivenUp) && unused { // the claim is as it was, and await says why
 			continue
 		}
 		if err != nil {
-			return transferError(ctx, "the restore of claim "+requested.claim.Name, err)
+			return transferError(ctx, "the restore of claim "+requested.Claim.Name, err)
 		}
 	}
 	return nil
@@ -320,7 +321,7 @@ func (r *restorer) withdrawAll(ctx context.Context, restores []*restoration) err
 	defer cancel()
 	var failed error
 	for _, requested := range restores {
-		if requested.transfer.id != "" && len(requested.users) > 0 && requested.request.Kind == claims.Restore {
+		if requested.transfer.ID != "" && len(requested.users) > 0 && requested.request.Kind == claims.Restore {
 			failed = errors.Join(failed, r.withdraw(ctx, requested))
 		}
 	}
@@ -334,20 +335,20 @@ func (r *restorer) withdraw(ctx context.Context, requested *restoration) error {
 	var last claims.Transfer
 	giveUp := func(pv *corev1.PersistentVolume) (*corev1.PersistentVolume, error) {
 		last = claims.TransferOf(pv)
-		if last.ID != requested.transfer.id || !last.Active() {
+		if last.ID != requested.transfer.ID || !last.Active() {
 			return nil, errEnded
 		}
 		return claims.GiveUp(pv, "another claim of the namespace cannot be restored"), nil
 	}
-	_, err := r.volumes.update(ctx, requested.transfer.volume, giveUp)
+	_, err := r.volumes.ops().Update(ctx, requested.transfer.Volume, giveUp)
 	switch {
 	case err == nil:
-		r.warn("the restore of claim " + requested.claim.Name + " was withdrawn")
+		r.warn("the restore of claim " + requested.Claim.Name + " was withdrawn")
 		return nil
 	case errors.Is(err, errEnded) && last.State == claims.Failed:
 		return nil
 	default:
-		return fmt.Errorf("withdraw the restore of claim %s: %w", requested.claim.Name, err)
+		return fmt.Errorf("withdraw the restore of claim %s: %w", requested.Claim.Name, err)
 	}
 }
 

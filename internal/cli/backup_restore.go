@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
 // aboutRecoveryPoints is a paragraph of the help of the commands that bring data back.
@@ -172,14 +173,14 @@ func newRestorer(v *volumes, backups wherryv1.BackupsClient, f restoreFlags) *re
 
 // restoration is a recovery point and the claim that is to get it.
 type restoration struct {
-	target
+	transfers.Target
 	request claims.Transfer
 	// result says what the claim has got, when it has.
 	result string
 	// users are the pods that have to be evicted.
-	users []corev1.Pod
+	users []*corev1.Pod
 	// transfer is set once the restore has been requested.
-	transfer transferRef
+	transfer transfers.Ref
 }
 
 func (r *restorer) warn(warning string) { fmt.Fprintln(r.volumes.errOut, "Warning:", warning) }
@@ -196,7 +197,7 @@ func (r *restorer) restoreClaim(ctx context.Context, claim string) error {
 		return err
 	}
 	if c.deleting && r.flags.as == "" && len(r.flags.from) == 0 {
-		return r.volumes.errDeleting(ctx, claim, c.present)
+		return r.volumes.ops().ErrDeleting(ctx, claim, c.present)
 	}
 	chosen := r.chooseForClaim(c)
 	if chosen == (choice{}) {
@@ -225,7 +226,7 @@ func (r *restorer) chooseForClaim(c *recoveryPoints) choice {
 // errNoPoint returns the error for a claim without a recovery point to choose.
 func (r *restorer) errNoPoint(c *recoveryPoints) error {
 	if r.prefers == fromTrash {
-		return notFound("data of a deleted claim "+r.volumes.namespace+"/"+c.claim, c.unlisted)
+		return transfers.NotListed("data of a deleted claim "+r.volumes.namespace+"/"+c.claim, c.unlisted)
 	}
 	return errors.New("there is no such backup: `wherry backup list CLAIM` shows the backups")
 }
@@ -233,7 +234,7 @@ func (r *restorer) errNoPoint(c *recoveryPoints) error {
 // listPoints finds and prints the recovery points of a claim. If findNewest is set, it asks the repository for the
 // backup that --at selects.
 func (r *restorer) listPoints(ctx context.Context, claim string, findNewest bool) (*recoveryPoints, error) {
-	present, pv, err := r.volumes.local(ctx, claim)
+	present, pv, err := r.volumes.ops().Local(ctx, claim)
 	if present == nil && !apierrors.IsNotFound(err) {
 		return nil, err
 	}
@@ -256,16 +257,16 @@ func (r *restorer) dataLost(ctx context.Context, pv *corev1.PersistentVolume) (b
 		return false, nil
 	}
 	if replication, _ := claims.ReplicationOf(pv); replication.Reports[replication.Secondary].Complete {
-		if removed, err := r.volumes.lost(ctx, replication.Secondary); err != nil || !removed {
+		if removed, err := r.volumes.ops().Lost(ctx, replication.Secondary); err != nil || !removed {
 			return false, err
 		}
 	}
 	node := claims.Home(pv)
-	removed, err := r.volumes.lost(ctx, node)
+	removed, err := r.volumes.ops().Lost(ctx, node)
 	if err != nil || removed || slices.Contains(r.inventory.unlisted, node) {
 		return removed, err
 	}
-	return apierrors.IsNotFound(r.volumes.look(ctx, node, pv.Name)), nil
+	return apierrors.IsNotFound(r.volumes.ops().Look(ctx, node, pv.Name)), nil
 }
 
 func (r *restorer) find(ctx context.Context, claim, at, id string) (*wherryv1.FindBackupResponse, error) {
@@ -314,36 +315,36 @@ func (r *restorer) planRestore(ctx context.Context, from *wherryv1.FindBackupRes
 		want.ObjectMeta = metav1.ObjectMeta{Name: r.flags.as}
 	}
 	former := from.GetNode()
-	t, err := r.volumes.target(ctx, want, r.flags.node, cmp.Or(r.successors[former], former))
+	t, err := r.volumes.ops().Target(ctx, want, r.flags.node, cmp.Or(r.successors[former], former))
 	if err != nil {
 		return nil, err
 	}
-	r.successors[former] = t.node
+	r.successors[former] = t.Node
 	for _, warning := range from.GetWarnings() {
 		r.warn(warning)
 	}
 	g := from.GetGeneration()
-	if err := cmp.Or(t.accepts(claims.Restore), t.fit(g.GetSizeBytes())); err != nil {
+	if err := cmp.Or(t.Accepts(claims.Restore), t.Fit(g.GetSizeBytes())); err != nil {
 		return nil, err
 	}
 	planned := &restoration{
-		target: t,
+		Target: t,
 		request: claims.Transfer{
 			Kind:     claims.Restore,
 			Series:   from.GetSeries(),
 			Snapshot: g.GetId(),
-			Evict:    r.flags.evict && t.replaces,
+			Evict:    r.flags.evict && t.Replaces,
 		},
 		result: "restored backup " + g.GetId() + " of " + localTime(g.GetCreateTime()),
 	}
-	if !t.replaces { // without data, pods are only waiting
+	if !t.Replaces { // without data, pods are only waiting
 		return planned, nil
 	}
-	planned.users, err = r.volumes.users(ctx, want.Name)
+	planned.users, err = r.volumes.ops().Users(ctx, want.Name)
 	if err != nil {
 		return nil, err
 	}
-	if err := movable(want.Name, planned.users, r.flags.evict); err != nil {
+	if err := transfers.Movable(want.Name, planned.users, r.flags.evict); err != nil {
 		return nil, err
 	}
 	return planned, nil
@@ -357,20 +358,20 @@ func (r *restorer) carryOut(ctx context.Context, planned *restoration) error {
 }
 
 func (r *restorer) request(ctx context.Context, planned *restoration) (err error) {
-	planned.transfer, err = r.volumes.submit(ctx, planned.target, planned.request)
+	planned.transfer, err = r.volumes.ops().Submit(ctx, planned.Target, planned.request)
 	return err
 }
 
 func (r *restorer) await(ctx context.Context, requested *restoration) error {
-	name := requested.claim.Name
+	name := requested.Claim.Name
 	defer r.volumes.line.begin("restore claim " + name).Done()
-	err := r.volumes.await(ctx, requested.transfer)
-	if requested.replaces && requested.request.Kind == claims.Restore && errors.Is(err, errGivenUp) {
+	err := r.volumes.ops().Await(ctx, requested.transfer)
+	if requested.Replaces && requested.request.Kind == claims.Restore && errors.Is(err, transfers.ErrGivenUp) {
 		return fmt.Errorf("claim %s keeps its present data: the restore has %w", name, err)
 	}
 	if err != nil {
 		return transferError(ctx, "the restore of claim "+name, err)
 	}
-	r.volumes.done(requested.target, requested.result)
+	r.volumes.done(requested.Target, requested.result)
 	return nil
 }

@@ -281,7 +281,6 @@ func TestCommands(t *testing.T) {
 			out: "wherry cluster join 10.0.0.1:7443 --member --replace --name c2 <<<token-ROLE_CONTROL-86400\n"},
 		{args: "cluster backup " + archive, err: "already exists: choose another name, or use --force"},
 		{args: "cluster rotate-token-key --finish", out: "only tokens signed with key abc are accepted\n"},
-		{args: "cluster members --as alice", err: "--as does not work with this command"},
 		{args: "image list -o wide", err: "--output must be json or empty"},
 		{args: "cluster token create --ttl 90s", err: `--role must be node or control, not ""`},
 		{args: "cluster token create --role node --ttl 2s", err: "a token lives a minute at least"},

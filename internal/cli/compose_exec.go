@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/mattn/go-shellwords"
@@ -24,6 +25,9 @@ import (
 	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 )
+
+// deleteTimeout limits the deletion of a pod after its command has ended.
+const deleteTimeout = 30 * time.Second
 
 // processFlags has the flags that `exec` and `run` share.
 type processFlags struct {
@@ -178,7 +182,7 @@ func (c *composeCommands) runOnce() *cobra.Command {
 		if pod == nil || !discard {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportTimeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteTimeout)
 		defer cancel()
 		return cmp.Or(p.DeletePod(ctx, pod), err)
 	})

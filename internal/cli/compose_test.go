@@ -9,10 +9,8 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/google/go-cmp/cmp"
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
-	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 func TestComposeWithoutCluster(t *testing.T) {
@@ -120,25 +118,5 @@ func TestExecWrapsItsCommand(t *testing.T) {
 	want := []string{"sh", "-c", `cd -- "$0" && exec "$@"`, "/srv", "env", "A=b c", "HERE=1", "ls"}
 	if diff := cmp.Diff(want, f.wrap([]string{"--", "ls"})); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
-	}
-}
-
-func TestSettleImportsEndsOnlyTheUploadsOfItsClaim(t *testing.T) {
-	_, pv := boundClaim()
-	pv, err := claims.Begin(pv, "n1", claims.Transfer{Kind: claims.Import})
-	if err != nil {
-		t.Fatal(err)
-	}
-	list := &corev1.PersistentVolumeList{Items: []corev1.PersistentVolume{*pv}}
-	v, api, _ := fakeVolumes(t, answers{volumePath: pv, "persistentvolumes": list})
-	if err := v.settleImports(t.Context(), "other"); err != nil {
-		t.Fatal(err)
-	}
-	api.wantWrites(t)
-	if err := v.settleImports(t.Context(), "data"); err != nil {
-		t.Fatal(err)
-	}
-	if got := claims.TransferOf(api.request(t)); got.State != claims.Failed {
-		t.Errorf("the upload is %s, want Failed", got.State)
 	}
 }

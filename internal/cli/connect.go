@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
 	"k8s.io/client-go/rest"
 
 	"github.com/wherry-project/wherry/client"
@@ -38,9 +39,6 @@ func (s *session) connect(address string) (*grpc.ClientConn, error) {
 		return nil, err
 	}
 	s.warnOfExpiry(config)
-	if config.Impersonate.UserName != "" {
-		return nil, errors.New("--as does not work with this command: use the other user's kubeconfig")
-	}
 	addresses := []string{address}
 	if address == "" {
 		if addresses, err = client.Addresses(s.places.servers(config.Host, raw)); err != nil {
@@ -62,12 +60,43 @@ func (s *session) connect(address string) (*grpc.ClientConn, error) {
 		grpc.WithChainUnaryInterceptor(apierr.ClientUnary),
 		grpc.WithChainStreamInterceptor(apierr.ClientStream),
 	)
+	options = append(options, impersonation(config.Impersonate)...)
 	headers, err := rest.HTTPWrappersForConfig(config, echoHeaders{})
 	if err != nil {
 		return nil, fmt.Errorf("read the user's credentials from the kubeconfig: %w", err)
 	}
 	options = append(options, grpc.WithPerRPCCredentials(bearer{headers, config.Host}))
 	return client.DialMembers(addresses, options...)
+}
+
+// impersonation returns the options that make all calls act as another user, as --as asks for.
+func impersonation(as rest.ImpersonationConfig) []grpc.DialOption {
+	var pairs []string
+	add := func(key string, values ...string) {
+		for _, value := range values {
+			if value != "" {
+				pairs = append(pairs, key, value)
+			}
+		}
+	}
+	add("impersonate-user", as.UserName)
+	add("impersonate-uid", as.UID)
+	add("impersonate-group", as.Groups...)
+	for key, values := range as.Extra {
+		add("impersonate-extra-"+url.PathEscape(key), values...) // gRPC refuses the call if the key had to be escaped
+	}
+	return []grpc.DialOption{
+		grpc.WithChainUnaryInterceptor(func(
+			ctx context.Context, method string, request, response any, conn *grpc.ClientConn, next grpc.UnaryInvoker, o ...grpc.CallOption,
+		) error {
+			return next(metadata.AppendToOutgoingContext(ctx, pairs...), method, request, response, conn, o...)
+		}),
+		grpc.WithChainStreamInterceptor(func(
+			ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, next grpc.Streamer, o ...grpc.CallOption,
+		) (grpc.ClientStream, error) {
+			return next(metadata.AppendToOutgoingContext(ctx, pairs...), desc, conn, method, o...)
+		}),
+	}
 }
 
 // directDialer returns nil if the environment names a proxy for an address, which only gRPC's own dialer uses.
@@ -124,11 +153,11 @@ func (b bearer) GetRequestMetadata(ctx context.Context, _ ...string) (map[string
 	if err != nil {
 		return nil, err
 	}
-	metadata := map[string]string{}
+	values := map[string]string{}
 	if value := echo.Header.Get("Authorization"); value != "" {
-		metadata["authorization"] = value
+		values["authorization"] = value
 	}
-	return metadata, echo.Body.Close()
+	return values, echo.Body.Close()
 }
 
 // RequireTransportSecurity returns true, so that the token is never sent unencrypted.

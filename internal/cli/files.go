@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"compress/gzip"
 	"context"
@@ -14,13 +13,17 @@ import (
 	"os/exec"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
-	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 func (c *volumeCommands) volumeImport() *cobra.Command {
@@ -37,30 +40,66 @@ func (c *volumeCommands) volumeImport() *cobra.Command {
 			"stopped or evicted, and wait meanwhile. Its former data go to the trash when the import is complete.",
 		Example:           "  sudo wherry volume import data /var/lib/docker/volumes/app_data/_data --size 10Gi",
 		ValidArgsFunction: c.complete(claimsResource, ""),
-		RunE: run(func(ctx context.Context, args []string) error {
-			v, err := c.volumes()
-			if err != nil {
+		RunE: c.connected(func(ctx context.Context, service wherryv1.VolumesClient, namespace string, args []string) error {
+			r := &wherryv1.ImportVolumeRequest{Namespace: namespace, Claim: args[0], Node: f.node, Evict: f.evict, ValidateOnly: true}
+			if !capacity.IsZero() {
+				r.Capacity = capacity.String()
+			}
+			if _, err := upload(ctx, service, r, strings.NewReader("")); err != nil { // reading the source may block
 				return err
 			}
-			t, err := v.importTarget(ctx, args[0], capacity.Quantity, f.node, f.evict)
-			if err != nil {
-				return err
-			}
+			r.ValidateOnly = false
 			p := c.progress("import " + args[1])
 			defer p.Done()
-			err = c.readArchive(ctx, args[1], func(r io.Reader) error { return v.upload(ctx, t, p.reading(r)) })
+			var result *wherryv1.ImportVolumeResponse
+			err := c.readArchive(ctx, args[1], func(archive io.Reader) (err error) {
+				result, err = upload(ctx, service, r, p.reading(archive))
+				return err
+			})
 			if err != nil {
 				return err
 			}
-			v.done(t, "imported "+args[1])
+			c.warnAll(result.GetWarnings())
+			printDone(c.Out, namespace, args[0], result.GetNode(), "imported "+args[1], result.GetReplaced())
 			return nil
 		}),
 	}
 	cmd.Flags().Var(&capacity, "size", "size of the claim, if it has to be created, such as 10Gi")
 	cmd.Flags().StringVar(&f.node, "node", "",
-		"node for a new volume; default: the node with the most free space")
+		"node for a new volume; default: the node with the most free space that suits the claim's pods")
 	f.addEvict(cmd)
 	return cmd
+}
+
+// upload sends an import's request and its archive.
+func upload(
+	ctx context.Context, service wherryv1.VolumesClient, r *wherryv1.ImportVolumeRequest, archive io.Reader,
+) (*wherryv1.ImportVolumeResponse, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel() // unless the stream was closed, the server sees an error instead of the end of the archive
+	stream, err := service.ImportVolume(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// A read of standard input cannot be interrupted, so nothing waits for this goroutine.
+	from, to := io.Pipe()
+	var sent atomic.Bool
+	go func() {
+		_, err := io.Copy(to, archive)
+		sent.Store(err == nil && !r.GetValidateOnly())
+		to.CloseWithError(err)
+	}()
+	context.AfterFunc(ctx, func() { to.CloseWithError(ctx.Err()) })
+	chunk := func(b []byte) *wherryv1.ImportVolumeRequest { return &wherryv1.ImportVolumeRequest{Data: b} }
+	response, err := volumedata.Upload(stream, r, chunk, from)
+	if err == nil {
+		return response, nil
+	}
+	err = cmp.Or(ctx.Err(), err)
+	if unanswered := ctx.Err() != nil || errors.Is(err, apierr.ErrUnavailable); unanswered && sent.Load() {
+		return nil, errContinues("if the archive has arrived, the import", err)
+	}
+	return nil, err
 }
 
 // readArchive passes a directory, a file or standard input to send, as a tar archive.
@@ -99,28 +138,7 @@ func (c *volumeCommands) readArchive(ctx context.Context, source string, send fu
 		return fmt.Errorf("%s is not a tar archive; only gzip is unpacked here, so pipe other formats "+
 			"through their program", source)
 	}
-	return send(&completeArchive{Reader: r})
-}
-
-// completeArchive fails unless a tar archive ends with its two blocks of zeros. tar accepts an archive that
-// was cut between two files.
-type completeArchive struct {
-	io.Reader
-	zeros int
-}
-
-// Read implements io.Reader.
-func (a *completeArchive) Read(p []byte) (int, error) {
-	n, err := a.Reader.Read(p)
-	data := len(bytes.TrimRight(p[:n], "\x00"))
-	if data > 0 {
-		a.zeros = 0
-	}
-	a.zeros += n - data
-	if errors.Is(err, io.EOF) && a.zeros < 1024 {
-		err = errors.New("the archive is incomplete")
-	}
-	return n, err
+	return send(r)
 }
 
 // runTar runs GNU tar, which gets the files as its descriptors from 3 on.
@@ -162,30 +180,29 @@ func (c *volumeCommands) volumeExport() *cobra.Command {
 	pause := cmd.Flags().Duration("max-pause", time.Minute,
 		"how long pods that use a volume may wait when they write, while it is copied on the disk of its "+
 			"node")
-	cmd.RunE = run(func(ctx context.Context, args []string) error {
+	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
 		if !isVacant(args[1]) {
 			return fmt.Errorf("%s already exists: choose another name", args[1])
 		}
-		v, err := c.volumes()
-		if err != nil {
-			return err
-		}
-		claim, pv, err := v.local(ctx, args[0])
-		if err != nil {
-			return err
-		}
+		return nil
+	}
+	cmd.RunE = c.connected(func(ctx context.Context, service wherryv1.VolumesClient, namespace string, args []string) error {
 		p := c.progress("export claim " + args[0])
 		defer p.Done()
-		archive, err := v.node(claims.Home(pv)).Export(ctx, pv.Name, claim.UID, *pause)
+		stream, err := service.ExportVolume(ctx,
+			&wherryv1.ExportVolumeRequest{Namespace: namespace, Claim: args[0], MaxPause: durationpb.New(*pause)})
 		if err != nil {
 			return err
 		}
-		defer archive.Close()
+		archive := bytestream.NewReader(bytestream.Payloads(stream.Recv))
+		if _, err := archive.Read(nil); err != nil { // a refusal creates no file
+			return err
+		}
 		if err := c.writeArchive(ctx, args[1], p.reading(archive)); err != nil {
 			return err
 		}
 		if args[1] != "-" {
-			fmt.Fprintf(c.Out, "claim %s/%s exported to %s\n", v.namespace, args[0], args[1])
+			fmt.Fprintf(c.Out, "claim %s/%s exported to %s\n", namespace, args[0], args[1])
 		}
 		return nil
 	})

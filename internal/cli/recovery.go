@@ -101,9 +101,9 @@ func (c *recoveryPoints) describe(d recoveryPoint) string {
 	case d.deleted == nil:
 		return "backup of a former volume, series " + d.series
 	}
-	place := "in the trash of node " + d.deleted.node
-	if d.deleted.retained() {
-		place = "retained on node " + d.deleted.node
+	place := "in the trash of node " + d.deleted.Node
+	if d.deleted.Retained() {
+		place = "retained on node " + d.deleted.Node
 	}
 	switch d.superseded {
 	case claims.ReplacedSuffix:
@@ -176,7 +176,7 @@ func (r *restorer) recoverableClaims(ctx context.Context) ([]string, error) {
 	}
 	var names []string
 	for i := range r.inventory.deleted {
-		_, name := r.inventory.deleted[i].claim()
+		_, name := r.inventory.deleted[i].Claim()
 		names = append(names, name)
 	}
 	for _, s := range r.inventory.series {
@@ -191,8 +191,8 @@ func (r *restorer) recoverableClaims(ctx context.Context) ([]string, error) {
 func nodesWith(all []deleted, name string) []string {
 	var nodes []string
 	for i := range all {
-		if all[i].Name == name && !slices.Contains(nodes, all[i].node) {
-			nodes = append(nodes, all[i].node)
+		if all[i].Name == name && !slices.Contains(nodes, all[i].Node) {
+			nodes = append(nodes, all[i].Node)
 		}
 	}
 	return nodes
@@ -205,14 +205,14 @@ func (in inventory) pointsOf(
 	c := &recoveryPoints{claim: claim, present: present, newestBackup: newestBackup, unlisted: in.unlisted}
 	for i := range in.deleted {
 		d := &in.deleted[i]
-		_, name := d.claim()
+		_, name := d.Claim()
 		suffix, related := strings.CutPrefix(name, claim)
 		if !related || !slices.Contains([]string{"", claims.ReplacedSuffix, claims.MovedSuffix, claims.ReplicaSuffix}, suffix) {
 			continue
 		}
 		next := pointOfDeleted(d, suffix)
 		if backupID.MatchString(d.Name) || len(nodesWith(in.deleted, d.Name)) > 1 { // a node chooses its names
-			next.name += "@" + d.node
+			next.name += "@" + d.Node
 		}
 		c.all = append(c.all, next)
 	}

@@ -109,7 +109,7 @@ func (c *recoveryPoints) continuesBackup(d recoveryPoint) bool {
 	// Data that were brought back or imported have a new volume, of which there may be no backup yet.
 	succeedsBackup := claims.Chosen(volume) && !newest.isOf(c.present)
 	sameData := newest.isOf(volume) || succeedsBackup
-	return sameData && d.deleted.node == c.newestBackup.GetNode() && !d.time.Before(newest.time)
+	return sameData && d.deleted.Node == c.newestBackup.GetNode() && !d.time.Before(newest.time)
 }
 
 // presentIsNewer reports whether the claim has undeleted or imported data that no backup has yet.
@@ -138,7 +138,7 @@ type option struct{ name, about string }
 
 // settle returns the name of the recovery point that the user wants for a claim.
 func (r *restorer) settle(ctx context.Context, c *recoveryPoints, ambiguity string) (string, error) {
-	users, err := r.volumes.users(ctx, r.flags.target(c.claim))
+	users, err := r.volumes.ops().Users(ctx, r.flags.target(c.claim))
 	if err != nil {
 		return "", err
 	}

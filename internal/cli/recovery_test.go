@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
 // backupOf returns a series of the claim default/data with one backup, of the volume with a UID.
@@ -312,7 +313,7 @@ func TestVolumeAdopt(t *testing.T) {
 
 func TestNodeCannotTakeTheNameOfACopy(t *testing.T) {
 	on := func(node, name string) deleted {
-		return deleted{PersistentVolume: deletedData(name, "data", time.Hour, ""), node: node}
+		return deleted{transfers.Deleted{PersistentVolume: deletedData(name, "data", time.Hour, ""), Node: node}}
 	}
 	in := inventory{
 		deleted: []deleted{on("hostile", "0000000a"), on("hostile", "pvc-a"), on("n1", "pvc-a")},
@@ -323,7 +324,7 @@ func TestNodeCannotTakeTheNameOfACopy(t *testing.T) {
 		t.Errorf("the ID of a backup names %+v, want the backup", got)
 	}
 	if got, ok := c.named("pvc-a"); ok {
-		t.Errorf("a name that two nodes list names the copy on node %s, want none", got.deleted.node)
+		t.Errorf("a name that two nodes list names the copy on node %s, want none", got.deleted.Node)
 	}
 	if _, ok := c.named("pvc-a@n1"); !ok {
 		t.Error("pvc-a@n1 names no copy")

@@ -21,6 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
 // undoTimeout limits the wait for a rollback, which copies the data of its claims.
@@ -180,7 +181,7 @@ func (u *dataUndo) await(ctx context.Context, undone *rollback.Update) error {
 	defer cancel()
 	p := u.line.begin("rolling back " + u.name)
 	defer p.Done()
-	for ; ctx.Err() == nil; wake.Sleep(ctx, followInterval) {
+	for ; ctx.Err() == nil; wake.Sleep(ctx, transfers.FollowInterval) {
 		w, err := u.get(ctx)
 		if apierrors.IsNotFound(err) {
 			return err

@@ -2,24 +2,18 @@ package cli
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
-	"net/url"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
-	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/rest"
+	"google.golang.org/grpc"
 
-	"github.com/wherry-project/wherry/internal/api/placement"
-	"github.com/wherry-project/wherry/internal/api/podstate"
-	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -47,210 +41,155 @@ const (
 	nodesResource  = "nodes"
 )
 
-// volumes gives access to claims and their data. The default namespace is the kubeconfig's.
-type volumes struct {
-	kube        kubernetes.Interface
-	namespace   string
-	api         *url.URL
-	transport   http.RoundTripper
-	out, errOut io.Writer
-	line        *statusLine
-	// progress is set for a long command.
-	progress *progress
+// connected is run for a command that calls the service Volumes, in the kubeconfig's namespace.
+func (c *volumeCommands) connected(
+	f func(ctx context.Context, service wherryv1.VolumesClient, namespace string, args []string) error,
+) func(*cobra.Command, []string) error {
+	return run(func(ctx context.Context, args []string) error {
+		namespace, _, err := c.flags.ToRawKubeConfigLoader().Namespace()
+		if err != nil {
+			return err
+		}
+		conn, err := c.connect("")
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		return plainRefusal(f(ctx, wherryv1.NewVolumesClient(conn), namespace, args))
+	})
 }
 
-func (s *session) volumes() (*volumes, error) {
-	config, err := s.flags.ToRESTConfig()
-	if err != nil {
-		return nil, err
+// plainRefusal keeps kubectl from putting "Error from server (BadRequest)" before a refusal, which says all by itself.
+func plainRefusal(err error) error {
+	if errors.Is(err, apierr.ErrBadRequest) {
+		return errors.New(err.Error())
 	}
-	v := &volumes{out: s.Out, errOut: s.ErrOut, line: &s.line}
-	v.namespace, _, err = s.flags.ToRawKubeConfigLoader().Namespace()
-	if err != nil {
-		return nil, err
-	}
-	v.kube, err = kubernetes.NewForConfig(config)
-	if err != nil {
-		return nil, err
-	}
-	v.api, _, err = rest.DefaultServerUrlFor(config)
-	if err != nil {
-		return nil, err
-	}
-	v.transport, err = rest.TransportFor(config)
-	return v, err
+	return err
 }
 
-// long runs a command that has the flag --timeout and shows its progress.
-func (c *volumeCommands) long(label string, timeout time.Duration, do func(*volumes) error) error {
+// receiveAll passes each response of a call to handle. err is the error of the call's start.
+func receiveAll[Response any](stream grpc.ServerStreamingClient[Response], err error, handle func(*Response) error) error {
+	for err == nil {
+		var r *Response
+		if r, err = stream.Recv(); errors.Is(err, io.EOF) {
+			return nil
+		} else if err == nil {
+			err = handle(r)
+		}
+	}
+	return err
+}
+
+// reconnectInterval is the time between two attempts to follow a request again.
+const reconnectInterval = time.Second
+
+// follower follows a long call.
+type follower struct {
+	report  printedReport
+	timeout time.Duration
+	// requestID is the same in all attempts.
+	requestID string
+	// stored means that the server has accepted the request, which continues without the command.
+	stored bool
+	// responded is called for each response.
+	responded func()
+}
+
+// follow runs a long call, and shows its progress. If the connection breaks, it calls again, which may reach another member. timeout
+// counts from the first response. continues explains an interrupt or a timeout.
+func (c *volumeCommands) follow(
+	ctx context.Context, label string, timeout time.Duration, call func(context.Context, *follower) error, continues func(error) error,
+) error {
 	if timeout <= 0 {
 		return fmt.Errorf("--timeout must be a duration such as 1h, not %v", timeout)
 	}
-	v, err := c.volumes()
-	if err != nil {
-		return err
-	}
-	v.progress = c.transfer(label)
-	defer v.progress.Done()
-	return do(v)
+	p := c.transfer(label)
+	defer p.Done()
+	f := &follower{report: printedReport{out: c.ErrOut, progress: p}, timeout: timeout, requestID: rand.Text()}
+	return f.run(ctx, call, continues)
 }
 
-// show says how far a long command has come.
-func (v *volumes) show(detail string) {
-	if v.progress != nil {
-		v.progress.Set(detail)
-	}
-}
-
-// node returns a client for the data on a node. The API passes the requests on.
-func (v *volumes) node(name string) volumedata.Node {
-	return volumedata.Node{Name: name, URL: v.api.JoinPath("api/v1/nodes", name, "proxy"), Transport: v.transport}
-}
-
-// local returns a claim and its volume, which must be of the built-in driver. If only the volume is the
-// reason for an error, it returns the claim too.
-func (v *volumes) local(
-	ctx context.Context, name string,
-) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume, error) {
-	claim, err := v.kube.CoreV1().PersistentVolumeClaims(v.namespace).Get(ctx, name, metav1.GetOptions{})
-	if err != nil {
-		return nil, nil, err
-	}
-	pv, err := claims.VolumeOf(claim, func(name string) (*corev1.PersistentVolume, error) {
-		return v.volume(ctx, name)
-	})
-	switch {
-	case errors.Is(err, claims.ErrNoVolume):
-		return claim, nil, fmt.Errorf("claim %s: %w: it gets one when a pod uses it", name, err)
-	case err != nil:
-		return claim, nil, fmt.Errorf("claim %s: %w", name, err)
-	case claims.Handle(pv) != pv.Name:
-		return claim, nil, fmt.Errorf(
-			"claim %s is not on the disk of a node, but on other storage (class %q): use the tools of that "+
-				"storage",
-			name, claims.ClassOf(claim))
-	}
-	return claim, pv, nil
-}
-
-func (v *volumes) volume(ctx context.Context, name string) (*corev1.PersistentVolume, error) {
-	return v.kube.CoreV1().PersistentVolumes().Get(ctx, name, metav1.GetOptions{})
-}
-
-// lost reports whether a node no longer belongs to the cluster.
-func (v *volumes) lost(ctx context.Context, node string) (bool, error) {
-	_, err := v.kube.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		return true, nil
-	}
-	return false, err
-}
-
-// look returns an error if a node has no data of a volume, or if pods use the volume.
-func (v *volumes) look(ctx context.Context, node, volume string) error {
-	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
-	defer cancel()
-	return v.node(node).Check(ctx, volume)
-}
-
-// users returns the pods that use a claim.
-func (v *volumes) users(ctx context.Context, claim string) ([]corev1.Pod, error) {
-	pods, err := v.kube.CoreV1().Pods(v.namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	return slices.DeleteFunc(pods.Items, func(p corev1.Pod) bool { return !uses(&p, claim) }), nil
-}
-
-func uses(p *corev1.Pod, claim string) bool {
-	named := func(u claims.Use) bool { return u.Claim == claim }
-	return !podstate.Done(p) && slices.ContainsFunc(claims.OfPod(p), named)
-}
-
-// usage returns the total size of the local volumes on each node, in bytes.
-func (v *volumes) usage(ctx context.Context) (map[string]int64, error) {
-	pvs, err := v.kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	return claims.LocalUsage(slices.Values(pointers(pvs.Items))), nil
-}
-
-// demand is what a volume needs of its node.
-type demand struct {
-	bytes      int64
-	replicated bool
-	// undeletes names the data in the node's trash that the volume gets, and whose space it has already.
-	undeletes string
-}
-
-// demandOf returns the demand of an existing volume.
-func demandOf(pv *corev1.PersistentVolume) demand {
-	return demand{bytes: pv.Spec.Capacity.Storage().Value(), replicated: claims.Replicated(pv)}
-}
-
-// place returns the node for a new volume: given if it is set, else preferred if that node has room, else
-// the node with the most free space.
-func (v *volumes) place(ctx context.Context, given, preferred string, need demand) (string, error) {
-	used, err := v.usage(ctx)
-	if err != nil {
-		return "", err
-	}
-	if given != "" {
-		n, err := v.kube.CoreV1().Nodes().Get(ctx, given, metav1.GetOptions{})
-		if err != nil {
-			return "", err
+func (f *follower) run(ctx context.Context, call func(context.Context, *follower) error, continues func(error) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var timer *time.Timer
+	f.responded = func() {
+		if timer == nil {
+			timer = time.AfterFunc(f.timeout, func() { cancel(context.DeadlineExceeded) })
 		}
-		free, _ := claims.LocalRoom(n, used[n.Name])
-		return given, fits(n, free+claims.UnclaimedOn(n).HeldBy(need.undeletes), need)
 	}
-	nodes, err := v.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return "", err
-	}
-	var best string
-	var most int64
-	for i := range nodes.Items {
-		n := &nodes.Items[i]
-		free, _ := claims.LocalRoom(n, used[n.Name])
+	defer func() {
+		if timer != nil {
+			timer.Stop()
+		}
+	}()
+	for printed := ""; ; wake.Sleep(ctx, reconnectInterval) {
+		err := call(ctx, f)
+		lost := errors.Is(err, apierr.ErrUnavailable) || errors.Is(err, apierr.ErrTimeout) || errors.Is(err, apierr.ErrServerTimeout)
 		switch {
-		case n.Spec.Unschedulable || fits(n, free, need) != nil:
-		case n.Name == preferred:
-			return preferred, nil
-		case free > most:
-			best = n.Name
-			most = free
+		case err == nil:
+			return nil
+		case ctx.Err() != nil && f.stored:
+			return continues(context.Cause(ctx))
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case !lost || !f.stored:
+			return err
+		case err.Error() != printed:
+			printed = err.Error()
+			f.report.Retry(printed)
 		}
 	}
-	if best == "" && need.replicated {
-		return "", fmt.Errorf("no node that is ready has %s free and can hold replicated volumes: `wherry doctor` on a node says "+
-			"what that node lacks", size(need.bytes))
-	}
-	if best == "" {
-		return "", fmt.Errorf("no node that is ready has %s free for volumes", size(need.bytes))
-	}
-	return best, nil
 }
 
-// fits returns an error if a node is not ready or, with free bytes left, does not meet a demand.
-func fits(n *corev1.Node, free int64, need demand) error {
-	if !placement.NodeReady(n) {
-		return fmt.Errorf("node %s is not ready", n.Name)
+// show prints the progress in a response. stored says whether the response confirms the request.
+func (f *follower) show(p *wherryv1.Progress, stored bool) {
+	f.responded()
+	f.stored = f.stored || stored
+	for _, warning := range p.GetWarnings() {
+		f.report.Warn(warning)
 	}
-	if free < need.bytes {
-		return fmt.Errorf("node %s has only %s free for volumes, and the volume needs %s%s",
-			n.Name, size(max(free, 0)), size(need.bytes), claims.ProtectedHint(n, free, need.bytes))
+	if p.GetProblem() != "" {
+		f.report.Retry(p.GetProblem())
 	}
-	if need.replicated {
-		return holdsReplicas(n)
-	}
-	return nil
+	f.report.Show(p.GetDetail())
 }
 
-func pointers[T any](items []T) []*T {
-	out := make([]*T, len(items))
-	for i := range items {
-		out[i] = &items[i]
+// errContinues returns the error for work that the command no longer follows.
+func errContinues(work string, err error) error {
+	return fmt.Errorf("%s continues without this command, and `wherry volume list` shows it: %w", work, err)
+}
+
+// printedReport implements transfers.Reporter. progress may be nil.
+type printedReport struct {
+	out      io.Writer
+	progress *progress
+}
+
+// Warn implements transfers.Reporter.
+func (r printedReport) Warn(warning string) { fmt.Fprintln(r.out, "Warning:", printable(warning)) }
+
+// Retry implements transfers.Reporter.
+func (r printedReport) Retry(problem string) {
+	fmt.Fprintf(r.out, "%s; trying again\n", printable(problem))
+}
+
+// Show implements transfers.Reporter.
+func (r printedReport) Show(detail string) {
+	if r.progress != nil {
+		r.progress.Set(detail)
 	}
-	return out
+}
+
+func printUnlisted(out io.Writer, n *wherryv1.UnlistedNode) {
+	fmt.Fprintf(out, "deleted volumes on node %s are missing here: %s\n", n.GetNode(), printable(n.GetError()))
+}
+
+// printDone says that a claim has its data. replaced means that it had others before.
+func printDone(out io.Writer, namespace, claim, node, what string, replaced bool) {
+	if replaced {
+		what += fmt.Sprintf("; its former data are in the trash, as %s%s; `wherry -n %s volume undelete %[1]s` can put them back",
+			claim, claims.ReplacedSuffix, namespace)
+	}
+	fmt.Fprintf(out, "claim %s/%s on node %s: %s\n", namespace, claim, node, what)
 }

@@ -5,18 +5,15 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"text/tabwriter"
-	"time"
 
 	"github.com/spf13/cobra"
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
 func (c *volumeCommands) volumeList() *cobra.Command {
@@ -27,15 +24,11 @@ func (c *volumeCommands) volumeList() *cobra.Command {
 		Short:             "List claims, where their data are, deleted ones that can be restored, and snapshots",
 		Args:              cobra.NoArgs,
 		ValidArgsFunction: cobra.NoFileCompletions,
-		RunE: run(func(ctx context.Context, _ []string) error {
-			v, err := c.volumes()
-			if err != nil {
-				return err
-			}
+		RunE: c.connected(func(ctx context.Context, service wherryv1.VolumesClient, namespace string, _ []string) error {
 			if all {
-				v.namespace = ""
+				namespace = ""
 			}
-			rows, err := v.list(ctx)
+			rows, taken, err := c.list(ctx, service, namespace)
 			if err != nil {
 				return err
 			}
@@ -44,11 +37,7 @@ func (c *volumeCommands) volumeList() *cobra.Command {
 			} else if err := printVolumes(c.Out, rows, c.lastBackups(ctx)); err != nil {
 				return err
 			}
-			snapshots, err := v.snapshotRows(ctx)
-			if err != nil {
-				fmt.Fprintln(c.ErrOut, "the snapshots are missing here:", err)
-			}
-			return printSnapshots(c.Out, snapshots)
+			return printSnapshots(c.Out, taken)
 		}),
 	}
 	cmd.Flags().BoolVarP(&all, "all-namespaces", "A", false, "list the claims of all namespaces")
@@ -74,7 +63,7 @@ func printVolumes(out io.Writer, rows []volumeRow, backups map[string]string) er
 // lastBackups returns the columns BACKUP and DRILL by NAMESPACE/CLAIM. The list is useful without them, so
 // an error is only printed.
 func (c *volumeCommands) lastBackups(ctx context.Context) map[string]string {
-	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, transfers.NodeTimeout)
 	defer cancel()
 	var list *wherryv1.ListBackupsResponse
 	conn, err := c.connect("")
@@ -95,147 +84,73 @@ func (c *volumeCommands) lastBackups(ctx context.Context) map[string]string {
 	return columns
 }
 
-// list returns the rows of the present and future claims, and then those of the data without a claim.
-func (v *volumes) list(ctx context.Context) ([]volumeRow, error) {
-	core := v.kube.CoreV1()
-	list, err := core.PersistentVolumeClaims(v.namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	pvs, err := core.PersistentVolumes().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	pods, err := core.Pods(v.namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	gone, _, err := v.deleted(ctx, v.namespace)
-	if err != nil {
-		return nil, err
-	}
-	var rows []volumeRow
-	for i := range list.Items {
-		rows = append(rows, claimRow(&list.Items[i], pvs.Items, pods.Items))
-	}
-	rows = append(rows, futureClaimRows(v.namespace, pvs.Items)...)
-	for _, d := range gone {
-		namespace, name := d.claim()
-		rows = append(rows, volumeRow{
-			namespace: cmp.Or(namespace, "-"),
-			claim:     cmp.Or(name, "-"),
-			node:      d.node,
-			size:      d.Spec.Capacity.Storage().String(),
-			status:    d.status(),
-		})
-	}
-	return rows, nil
-}
-
-func claimRow(
-	claim *corev1.PersistentVolumeClaim, pvs []corev1.PersistentVolume, pods []corev1.Pod,
-) volumeRow {
-	row := volumeRow{
-		namespace: claim.Namespace,
-		claim:     claim.Name,
-		node:      "-",
-		size:      claim.Spec.Resources.Requests.Storage().String(),
-		status:    "no volume yet",
-	}
-	pv, err := claims.VolumeOf(claim, func(name string) (*corev1.PersistentVolume, error) {
-		i := slices.IndexFunc(pvs, func(pv corev1.PersistentVolume) bool { return pv.Name == name })
-		if i < 0 {
-			return nil, claims.ErrNoVolume
+// list returns the rows of the claims, followed by those of the data without a claim, and the snapshots.
+func (c *volumeCommands) list(
+	ctx context.Context, service wherryv1.VolumesClient, namespace string,
+) (rows []volumeRow, taken []*wherryv1.ClaimSnapshot, err error) {
+	present, err := service.ListVolumes(ctx, &wherryv1.ListVolumesRequest{Namespace: namespace})
+	err = receiveAll(present, err, func(r *wherryv1.ListVolumesResponse) error {
+		switch v := r.GetVolume(); {
+		case v != nil:
+			nodes := cmp.Or(strings.Join(v.GetNodes(), ","), "-")
+			rows = append(rows, volumeRow{v.GetNamespace(), v.GetClaim(), nodes, v.GetCapacity(), oneLine(v.GetSummary())})
+		case r.GetSnapshot() != nil:
+			taken = append(taken, r.GetSnapshot())
+		case r.GetWarning() != "":
+			fmt.Fprintln(c.ErrOut, printable(r.GetWarning()))
 		}
-		return &pvs[i], nil
+		return nil
 	})
 	if err != nil {
-		if claims.Bound(claim) {
-			row.status = "its volume is lost"
+		return nil, nil, err
+	}
+	gone, err := service.ListDeletedVolumes(ctx, &wherryv1.ListDeletedVolumesRequest{Namespace: namespace})
+	err = receiveAll(gone, err, func(r *wherryv1.ListDeletedVolumesResponse) error {
+		if d := r.GetVolume(); d != nil {
+			rows = append(rows,
+				volumeRow{cmp.Or(d.GetNamespace(), "-"), cmp.Or(d.GetClaim(), "-"), d.GetNode(), d.GetCapacity(), retention(d)})
 		}
-		return row
-	}
-	row.node = cmp.Or(claims.LocalNode(pv), "-")
-	row.size = pv.Spec.Capacity.Storage().String()
-	row.status = cmp.Or(claims.Arriving(pv), useOf(claim, pods))
-	if from := claims.MovingFrom(pv); from != "" {
-		row.status = "moving from " + from
-	}
-	if r, replicated := claims.ReplicationOf(pv); replicated {
-		row.node = strings.Join(r.Nodes(), ",")
-		row.status += "; " + replicaStatus(claim, pv, r)
-	}
-	return row
-}
-
-// replicaStatus is the part of the column STATUS about the replicas of a replicated volume.
-func replicaStatus(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, r claims.Replication) string {
-	c := claims.ReplicatedConditionOf(claim)
-	if c != nil && c.Reason == claims.ReplicaWaiting {
-		return "waiting, and `wherry status` says why"
-	}
-	if t := claims.TransferOf(pv); t.State == claims.Syncing {
-		return "moving to " + t.To + "; " + replicaState(r)
-	}
-	pinned := c != nil && c.Reason == claims.ReplicaPinned
-	if pinned && r.InSync && !r.Wanted { // the condition can lag behind the record
-		return replicaState(r) + "; pinned, so it cannot fail over"
-	}
-	return replicaState(r)
-}
-
-// futureClaimRows returns the rows of the claims that transfers have yet to create, in a namespace or in all.
-func futureClaimRows(namespace string, pvs []corev1.PersistentVolume) []volumeRow {
-	var rows []volumeRow
-	for i := range pvs {
-		pv := &pvs[i]
-		ref := pv.Spec.ClaimRef
-		awaitsClaim := ref != nil && ref.UID == "" && claims.Arriving(pv) != ""
-		if !awaitsClaim || !inNamespace(ref.Namespace, namespace) {
-			continue
+		if n := r.GetUnlisted(); n != nil {
+			printUnlisted(c.ErrOut, n)
 		}
-		rows = append(rows, volumeRow{
-			namespace: ref.Namespace,
-			claim:     ref.Name,
-			node:      claims.LocalNode(pv),
-			size:      pv.Spec.Capacity.Storage().String(),
-			status:    claims.Arriving(pv) + ", as a new claim",
-		})
-	}
-	return rows
+		return nil
+	})
+	return rows, taken, err
 }
 
-// status says how long the data stay.
-func (d *deleted) status() string {
-	if d.retained() {
-		return "retained, volume " + d.Name
+// retention says how long deleted data stay.
+func retention(d *wherryv1.DeletedVolume) string {
+	if d.GetExpireTime() == nil {
+		return "retained, volume " + d.GetVolume()
 	}
-	until := d.DeletionTimestamp.Add(claims.KeepDeleted).Local().Format(time.DateTime) + ", volume " + d.Name
-	switch _, name := d.claim(); {
-	case strings.HasSuffix(name, claims.MovedSuffix):
+	until := localTime(d.GetExpireTime()) + ", volume " + d.GetVolume()
+	switch {
+	case strings.HasSuffix(d.GetClaim(), claims.MovedSuffix):
 		return "copy from before a move, kept until " + until
-	case strings.HasSuffix(name, claims.ReplicaSuffix):
+	case strings.HasSuffix(d.GetClaim(), claims.ReplicaSuffix):
 		return "copy of a former secondary, kept until " + until
 	default:
 		return "deleted, kept until " + until
 	}
 }
 
-// useOf describes which pods use a claim.
-func useOf(claim *corev1.PersistentVolumeClaim, pods []corev1.Pod) string {
-	var names []string
-	for i := range pods {
-		if pods[i].Namespace == claim.Namespace && uses(&pods[i], claim.Name) {
-			names = append(names, pods[i].Name)
+// printSnapshots prints the second table of `wherry volume list`, unless it is empty.
+func printSnapshots(out io.Writer, list []*wherryv1.ClaimSnapshot) error {
+	if len(list) == 0 {
+		return nil
+	}
+	w := tabwriter.NewWriter(out, 0, 8, 3, ' ', 0)
+	fmt.Fprintln(w, "\nNAMESPACE\tSNAPSHOT\tCLAIM\tNODE\tSIZE\tTAKEN\tSTATUS")
+	for _, s := range list {
+		var taken string
+		if s.GetCreateTime() != nil {
+			taken = localTime(s.GetCreateTime())
 		}
+		row := []string{s.GetNamespace(), s.GetName(), s.GetClaim(), s.GetNode(), s.GetCapacity(), taken, s.GetSummary()}
+		for i, cell := range row {
+			row[i] = cmp.Or(cell, "-")
+		}
+		printRow(w, row...)
 	}
-	if len(names) == 0 {
-		return "unused"
-	}
-	return "used by " + strings.Join(names, ", ")
-}
-
-// inNamespace reports whether an object's namespace is the one that is shown, which may be all.
-func inNamespace(namespace, shown string) bool {
-	return shown == metav1.NamespaceAll || namespace == shown
+	return w.Flush()
 }

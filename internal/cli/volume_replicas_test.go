@@ -3,15 +3,12 @@ package cli
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
@@ -73,11 +70,6 @@ func stale(r *claims.Replication)      { r.InSync = false }
 func unverified(r *claims.Replication) { r.Unverified = 100 }
 func failedDisk(r *claims.Replication) { r.Failed = true }
 
-func halfCopied(r *claims.Replication) {
-	r.InSync = false
-	r.Reports["n2"] = claims.Report{Syncing: true, Percent: 42}
-}
-
 // completeReplicas stands in for the controllers and the nodes of a replicated volume.
 func completeReplicas(pv *corev1.PersistentVolume) *corev1.PersistentVolume {
 	t := claims.TransferOf(pv)
@@ -119,133 +111,6 @@ func runReplicaCases(t *testing.T, cases []replicaCase) {
 			}
 		})
 	}
-}
-
-func TestVolumeReplicate(t *testing.T) {
-	on := func(f conversion) func(context.Context, *volumes) error {
-		return func(ctx context.Context, v *volumes) error { return v.replicate(ctx, "data", f) }
-	}
-	off := func(ctx context.Context, v *volumes) error { return v.unreplicate(ctx, "data", false) }
-	plain := on(conversion{})
-	runReplicaCases(t, []replicaCase{
-		{"unused", "ok ok", nil, plain, "", "Replicate on n1, Replicating"},
-		{"evicted", "ok ok", []answers{inUse(true)}, on(conversion{evict: true}), "", "Replicate on n1, Evicting"},
-		{"repeated", "ok ok", []answers{withReplicas()}, plain, "", ""},
-		{"in use", "ok ok", []answers{inUse(true)}, plain, "in use by db-0", ""},
-		{"one node only", "ok gone", nil, plain, "no other node (add a node)", ""},
-		{"a second node without room", "ok full", nil, plain, "node n2 has 1Mi of free space", ""},
-		{"a named node without room", "ok full ok", nil, on(conversion{node: "n2"}), "node n2 has 1Mi of free space", ""},
-		{"the own node", "ok ok", nil, on(conversion{node: "n1"}), "has the other copy", ""},
-		{"an unknown node", "ok ok", nil, on(conversion{node: "n9"}), "there is no node n9", ""},
-		{"a primary without DRBD", "plain ok", nil, plain, "install drbd-utils", ""},
-		{"during a restore", "ok ok", []answers{during(claims.Restore, "n1")}, plain, "is being restored", ""},
-
-		{"back", "ok ok", []answers{withReplicas()}, off, "", "Unreplicate on n1, Dropping"},
-		{"back without DRBD", "plain gone", []answers{withReplicas()}, off, "", "Unreplicate on n1, Dropping"},
-		{"back again", "ok ok", nil, off, "", ""},
-		{"back without the primary", "down ok", []answers{withReplicas()}, off, "both copies may be needed", ""},
-		{"back with a failed disk", "ok ok", []answers{withReplicas(failedDisk)}, off, "both copies may be needed", ""},
-	})
-}
-
-func TestVolumePromote(t *testing.T) {
-	promote := func(node string, acceptLoss bool) func(context.Context, *volumes) error {
-		return func(ctx context.Context, v *volumes) error {
-			return v.promote(ctx, "data", node, promotion{acceptLoss: acceptLoss, timeout: time.Hour})
-		}
-	}
-	replaced := func(r *claims.Replication) { r.Secondary = "n3" }
-	reports := func(report claims.Report) answers {
-		return withReplicas(stale, failedDisk, func(r *claims.Replication) { r.Reports["n1"] = report })
-	}
-	const remedy = "`wherry -n default volume promote data n2 --accept-loss`"
-	runReplicaCases(t, []replicaCase{
-		{"in sync", "down ok", []answers{withReplicas(), inUse(true)}, promote("n2", false), "", "Handover on n1, Syncing"},
-		{"in sync, with the flag", "down ok", []answers{withReplicas()}, promote("n2", true), "", "Handover on n1, Syncing"},
-		{"stale", "down ok", []answers{withReplicas(stale)}, promote("n2", false), remedy, ""},
-		{"stale, with the flag", "down ok", []answers{withReplicas(stale)}, promote("n2", true), "", " on n2, "},
-		{"a restored record", "down ok", []answers{withReplicas(unverified)}, promote("n2", false), remedy, ""},
-		{"the primary of a restored record", "ok down", []answers{withReplicas(unverified)}, promote("n1", false), "--accept-loss", ""},
-		{"a failed primary", "ok ok", []answers{withReplicas(failedDisk)}, promote("n1", false), "promote node n2, which is in sync", ""},
-		{"a disk that works again", "ok down", []answers{reports(claims.Report{DiskFailed: true, Complete: true})},
-			promote("n1", true), "", " on n1, "},
-		{"a lost image", "ok down", []answers{reports(claims.Report{DiskFailed: true})}, promote("n1", true), "backup restore data", ""},
-		{"a former copy", "down ok ok", []answers{withReplicas(stale, replaced)}, promote("n2", false), remedy, ""},
-		{"a former copy, with the flag", "down ok ok", []answers{withReplicas(stale, replaced)}, promote("n2", true), "", " on n2, "},
-		{"incomplete", "down ok", []answers{withReplicas(halfCopied)}, promote("n2", true), "is incomplete", ""},
-		{"a node that is down", "down down", []answers{withReplicas(stale)}, promote("n2", true), "node n2 is not ready", ""},
-		{"a node without a copy", "down ok ok", []answers{withReplicas()}, promote("n3", true), "name n1 or n2", ""},
-		{"repeated", "ok down", []answers{withReplicas(stale)}, promote("n1", true), "", ""},
-		{"a local claim", "ok ok", nil, promote("n2", true), "is not replicated", ""},
-	})
-}
-
-func TestMoveOfReplicatedClaim(t *testing.T) {
-	move := func(node string, evict bool) func(context.Context, *volumes) error {
-		return func(ctx context.Context, v *volumes) error { return v.move(ctx, "data", node, evict, time.Hour) }
-	}
-	const handover = "Handover on n1, Syncing"
-	pinned := inUse(true)
-	pinned[podsPath].(corev1.PodList).Items[0].Spec.NodeSelector = map[string]string{corev1.LabelHostname: "n1"}
-	runReplicaCases(t, []replicaCase{
-		{"to the secondary", "ok full", []answers{withReplicas()}, move("n2", false), "", handover},
-		{"to a third node", "ok ok ok", []answers{withReplicas(), inUse(true)}, move("n3", true), "", handover},
-		{"in use", "ok ok", []answers{withReplicas(), inUse(true)}, move("n2", false), "in use by db-0", ""},
-		{"no room", "ok ok full", []answers{withReplicas()}, move("n3", false), "node n3 has 1Mi of free space", ""},
-		{"never to a stale copy", "down ok", []answers{withReplicas(stale)}, move("n2", false), "no working primary", ""},
-		{"the own node", "ok ok", []answers{withReplicas()}, move("n1", false), "on node n1 already", ""},
-		{"with its pods", "ok full", []answers{withReplicas(), inUse(true)}, move("n2", true), "", handover},
-		{"a pinned pod", "ok ok", []answers{withReplicas(), pinned}, move("n2", true), "node selector or affinity of pod db-0", ""},
-		{"a pinned pod of a lost node", "down ok", []answers{withReplicas(), pinned}, move("n2", true), "", handover},
-		{"pods to a cordoned node", "ok cordoned", []answers{withReplicas(), inUse(true)}, move("n2", true), "wherry uncordon n2", ""},
-		{"only data to a cordoned node", "ok cordoned", []answers{withReplicas()}, move("n2", false), "", handover},
-	})
-}
-
-func TestHandoverState(t *testing.T) {
-	for _, tt := range []struct {
-		state claims.TransferState
-		edit  func(*claims.Replication)
-		want  string
-	}{
-		{claims.Syncing, halfCopied, "copying to n2: 42%"},
-		{claims.Syncing, func(*claims.Replication) {}, "in sync"},
-		{claims.Evicting, stale, "n2 is not in sync"},
-		{claims.Promoting, func(*claims.Replication) {}, "in sync; waiting for the pods to stop"},
-		{claims.Promoting, func(r *claims.Replication) { r.Wanted = true }, "n2 is taking over"},
-		{claims.Promoting, func(r *claims.Replication) { r.Record = r.OnlyOn("n2") }, "n2 is the primary"},
-	} {
-		pv := replicatedVolume(tt.edit)
-		pv.Annotations[claims.TransferAnnotation] = fmt.Sprintf(`{"id":"id","kind":%q,"state":%q,"to":"n2"}`, claims.Handover, tt.state)
-		if got := handoverState(pv); got != tt.want {
-			t.Errorf("%s: got %q, want %q", tt.state, got, tt.want)
-		}
-	}
-}
-
-func TestClaimsOfAPodMoveTogether(t *testing.T) {
-	logs, _ := boundClaim()
-	logs.Name = "logs"
-	logs.Spec.VolumeName = "pvc-logs"
-	pv := replicatedVolume()
-	pv.Name = "pvc-logs"
-	pv.Spec.CSI.VolumeHandle = pv.Name
-	pv.Spec.ClaimRef.Name = "logs"
-	pods := inUse(true)[podsPath].(corev1.PodList)
-	source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "logs"}}
-	pods.Items[0].Spec.Volumes = append(pods.Items[0].Spec.Volumes, corev1.Volume{Name: "logs", VolumeSource: source})
-	sibling := answers{claimsPath + "/logs": logs, "persistentvolumes/pvc-logs": pv, podsPath: pods}
-
-	v, api, _ := fakeVolumes(t, withData(), withReplicas(), replicaNodes("ok ok ok"), sibling)
-	api.controller = completeReplicas
-	wantError(t, v.move(t.Context(), "data", "n3", true, time.Hour), "")
-	api.wantWrites(t, "PUT volume: Handover on n1, Syncing", "PUT volume: Handover on n1, Syncing")
-
-	small := replicaNodes("ok ok ok")
-	small["nodes/n3"].(corev1.Node).Annotations[claims.LocalCapacity] = "50000000" // enough for either claim
-	v, api, _ = fakeVolumes(t, withData(), withReplicas(), small, sibling)
-	wantError(t, v.move(t.Context(), "data", "n3", true, time.Hour), "needs 64Mi")
-	api.wantWrites(t)
 }
 
 func TestRestoreIntoReplicatedClaim(t *testing.T) {
@@ -293,22 +158,6 @@ func TestNewVolumesAreReplicated(t *testing.T) {
 	v, api, _ := fakeVolumes(t, replicaNodes("ok ok"))
 	wantError(t, newRestorer(v, convertedBackups{}, restoreFlags{}).restoreClaim(t.Context(), "data"), "")
 	wantReplicate(api)
-
-	pending, _ := boundClaim()
-	pending.Annotations = nil
-	pending.Spec.VolumeName = ""
-	pending.Spec.StorageClassName = new(claims.ReplicatedClass)
-	class := storagev1.StorageClass{Provisioner: claims.LocalDriver, Parameters: map[string]string{claims.ReplicasParameter: "2"}}
-	cluster := answers{claimPath: pending, "/apis/storage.k8s.io/v1/storageclasses/replicated": class}
-	v, api, _ = fakeVolumes(t, replicaNodes("ok ok"), cluster)
-	to, err := v.importTarget(t.Context(), "data", resource.Quantity{}, "", false)
-	wantError(t, err, "")
-	wantError(t, v.upload(t.Context(), to, strings.NewReader("archive")), "")
-	wantReplicate(api)
-
-	v, _, _ = fakeVolumes(t, replicaNodes("ok gone"), cluster)
-	_, err = v.importTarget(t.Context(), "data", resource.Quantity{}, "", false)
-	wantError(t, err, "needs a second node")
 }
 
 func TestUndeleteTakesTheLastPrimarysCopy(t *testing.T) {
@@ -355,35 +204,4 @@ type writerFunc func(string)
 func (w writerFunc) Write(b []byte) (int, error) {
 	w(string(b))
 	return len(b), nil
-}
-
-func TestListShowsBothNodes(t *testing.T) {
-	claim, _ := boundClaim()
-	for want, pv := range map[string]*corev1.PersistentVolume{
-		"unused; in sync":            replicatedVolume(),
-		"unused; n2 is not in sync":  replicatedVolume(stale),
-		"unused; copying to n2: 42%": replicatedVolume(halfCopied),
-	} {
-		if row := claimRow(claim, []corev1.PersistentVolume{*pv}, nil); row.node != "n1,n2" || row.status != want {
-			t.Errorf("got %+v, want the nodes n1,n2 and the status %q", row, want)
-		}
-	}
-}
-
-func TestListShowsPinnedClaim(t *testing.T) {
-	for _, tt := range []struct {
-		name, reason string
-		volume       *corev1.PersistentVolume
-		want         string
-	}{
-		{"pinned", claims.ReplicaPinned, replicatedVolume(), "unused; in sync; pinned, so it cannot fail over"},
-		{"not pinned", claims.ReplicaInSync, replicatedVolume(), "unused; in sync"},
-		{"an outdated condition", claims.ReplicaPinned, replicatedVolume(stale), "unused; n2 is not in sync"},
-	} {
-		claim, _ := boundClaim()
-		claim.Status.Conditions = []corev1.PersistentVolumeClaimCondition{{Type: claims.ReplicatedCondition, Reason: tt.reason}}
-		if got := claimRow(claim, []corev1.PersistentVolume{*tt.volume}, nil).status; got != tt.want {
-			t.Errorf("%s: the status is %q, want %q", tt.name, got, tt.want)
-		}
-	}
 }

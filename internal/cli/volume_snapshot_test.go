@@ -1,19 +1,15 @@
 package cli
 
 import (
-	"errors"
 	"strings"
 	"testing"
 	"time"
 
-	gocmp "github.com/google/go-cmp/cmp"
 	snapshotv1 "github.com/kubernetes-csi/external-snapshotter/client/v8/apis/volumesnapshot/v1"
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
 )
@@ -39,10 +35,7 @@ func withSnapshot(change func(*snapshots.Snapshot, *snapshots.Content)) answers 
 		change(snap, content)
 	}
 	return answers{
-		snapshotsPath:                     itemList[snapshots.Snapshot]{Items: []*snapshots.Snapshot{snap}},
 		snapshotsPath + "/monday":         snap,
-		"POST " + snapshotsPath:           snap,
-		contentsPath:                      itemList[snapshots.Content]{Items: []*snapshots.Content{content}},
 		contentsPath + "/" + content.Name: content,
 	}
 }
@@ -98,35 +91,6 @@ func TestVolumeRevertRefusals(t *testing.T) {
 	}
 }
 
-func TestVolumeSnapshot(t *testing.T) {
-	tenant := answers{volumePath: apierr.Forbidden("persistentvolumes", "pvc-b", errors.New("no"))}
-	taken := answers{"POST " + snapshotsPath: apierr.AlreadyExists(snapshots.Resource, "monday")}
-	undeletable := answers{"DELETE " + snapshotsPath + "/monday": apierr.BadRequest("the deletion was requested")}
-	forbidden := answers{"namespaces/kube-system/configmaps/wherry": corev1.ConfigMap{Data: map[string]string{"volume-snapshots": "false"}}}
-	for _, tt := range []struct {
-		name    string
-		cluster []answers
-		want    string
-	}{
-		{"by an administrator", []answers{withData(), withSnapshot(nil)}, ""},
-		{"by a tenant", []answers{withData(), withSnapshot(nil), tenant}, ""},
-		{"no claim", []answers{withSnapshot(nil)}, "not found"},
-		{"the name is taken", []answers{withData(), withSnapshot(nil), taken}, "choose another name"},
-		{"a failure", []answers{withData(), withSnapshot(failedSnapshot), undeletable}, "no\nspace\nthe deletion was requested"},
-		{"no definitions allowed", []answers{withData(), forbidden}, "remove the setting volume-snapshots"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
-			v, api, printed := fakeVolumes(t, tt.cluster...)
-			wantError(t, v.snapshot(t.Context(), "data", "monday", v.line.begin("")), tt.want)
-			api.wantWrites(t)
-			if tt.want == "" {
-				wantPrinted(t, printed, "`wherry -n default volume revert data monday`")
-			}
-		})
-	}
-}
-
 func TestSnapshotName(t *testing.T) {
 	at := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 	if got := snapshotName("data", at); got != "data-20300102-030405" {
@@ -134,26 +98,6 @@ func TestSnapshotName(t *testing.T) {
 	}
 	if long := snapshotName(strings.Repeat("ab.", 84)+"a", at); len(validation.IsDNS1123Subdomain(long)) > 0 {
 		t.Errorf("the name %q is invalid", long)
-	}
-}
-
-func TestSnapshotsAreListed(t *testing.T) {
-	const header = "NAMESPACE SNAPSHOT CLAIM NODE SIZE TAKEN STATUS "
-	for _, tt := range []struct {
-		name    string
-		cluster answers
-		want    string
-	}{
-		{"no definitions", nil, ""},
-		{"ready", withSnapshot(nil), header + "default monday data n1 - - ready"},
-		{"failed", withSnapshot(failedSnapshot), header + "default monday data - - - failed: no space"},
-	} {
-		v, _, printed := fakeVolumes(t, tt.cluster)
-		rows, err := v.snapshotRows(t.Context())
-		wantError(t, errors.Join(err, printSnapshots(printed, rows)), "")
-		if diff := gocmp.Diff(tt.want, strings.Join(strings.Fields(printed.String()), " ")); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", tt.name, diff)
-		}
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"path"
 	"strings"
 	"sync"
@@ -28,7 +27,9 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
 // Paths below /api/v1/.
@@ -36,6 +37,7 @@ const (
 	claimsPath = "namespaces/default/persistentvolumeclaims"
 	claimPath  = claimsPath + "/data"
 	podsPath   = "namespaces/default/pods"
+	appsPath   = "/apis/apps/v1/namespaces/default/"
 	volumePath = "persistentvolumes/pvc-b"
 	dataPath   = "nodes/n1/proxy/volumes/pvc-b"
 	trashPath  = "nodes/n1/proxy/deletedvolumes"
@@ -85,10 +87,6 @@ func (f *fakeAPI) answer(r *http.Request, body []byte) any {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	at := strings.TrimPrefix(r.URL.Path, "/api/v1/")
-	if pods, ok := f.answers[strings.Replace(at, "/volumefiles/", "/volumes/", 1)].(*stoppingPods); ok && pods.looks > 0 {
-		pods.looks--
-		return apierr.Conflict("persistentvolumes", path.Base(at), nil)
-	}
 	if r.Method == http.MethodGet {
 		if answer, ok := f.answers[at]; ok {
 			return answer
@@ -104,14 +102,6 @@ func (f *fakeAPI) answer(r *http.Request, body []byte) any {
 	switch {
 	case strings.HasPrefix(at, "persistentvolumes"):
 		return f.writeVolume(r.Method, body)
-	case strings.Contains(at, "/volumefiles/") && !f.receives(path.Base(at), r.URL.Query().Get("transfer")):
-		return apierr.BadRequest("the volume is not waiting for this upload")
-	case strings.HasPrefix(at, "nodes/"):
-		f.writes = append(f.writes, r.Method+" "+strings.Split(at, "/")[3])
-		if r.Method == http.MethodDelete {
-			f.writes[len(f.writes)-1] += "/" + path.Base(at)
-		}
-		return struct{}{}
 	case r.Method == http.MethodPatch:
 		f.writes = append(f.writes, "PATCH "+path.Base(at))
 		f.patches = append(f.patches, string(body))
@@ -127,9 +117,29 @@ func (f *fakeAPI) answer(r *http.Request, body []byte) any {
 	return object
 }
 
-func (f *fakeAPI) receives(volume, transfer string) bool {
-	pv, ok := f.answers["persistentvolumes/"+volume].(*corev1.PersistentVolume)
-	return ok && claims.TransferOf(pv).Receives(transfer)
+func (f *fakeAPI) nodeAnswer(at string) any {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.answers[at]
+}
+
+// Look implements transfers.Nodes.
+func (f *fakeAPI) Look(_ context.Context, node, volume string) error {
+	switch found := f.nodeAnswer("nodes/" + node + "/proxy/volumes/" + volume).(type) {
+	case nil:
+		return apierr.NotFound("persistentvolumes", volume)
+	case error:
+		return found
+	}
+	return nil
+}
+
+// Deleted implements transfers.Nodes.
+func (f *fakeAPI) Deleted(_ context.Context, node string) ([]corev1.PersistentVolume, error) {
+	found := f.nodeAnswer("nodes/" + node + "/proxy/deletedvolumes")
+	list, _ := found.(corev1.PersistentVolumeList)
+	err, _ := found.(error)
+	return list.DeepCopy().Items, err
 }
 
 func (f *fakeAPI) writeVolume(method string, body []byte) any {
@@ -187,23 +197,21 @@ func fakeVolumes(t *testing.T, more ...answers) (*volumes, *fakeAPI, *strings.Bu
 		trashPath:                       struct{}{},
 		podsPath:                        struct{}{},
 		claimsPath:                      struct{}{},
+		appsPath + "deployments":        struct{}{},
+		appsPath + "statefulsets":       struct{}{},
+		"/apis/batch/v1/namespaces/default/cronjobs": struct{}{},
 	}}
 	for _, a := range more {
 		maps.Copy(api.answers, a)
 	}
 	srv := httptest.NewServer(api)
 	t.Cleanup(srv.Close)
-	at, err := url.Parse(srv.URL)
-	if err != nil {
-		t.Fatal(err)
-	}
 	api.config = &rest.Config{Host: srv.URL, QPS: -1, ContentConfig: rest.ContentConfig{ContentType: "application/json"}}
 	printed := &strings.Builder{}
 	return &volumes{
 		kube:      kubernetes.NewForConfigOrDie(api.config),
 		namespace: "default",
-		api:       at,
-		transport: srv.Client().Transport,
+		nodes:     api,
 		out:       printed,
 		errOut:    printed,
 		line:      new(statusLine),
@@ -310,181 +318,13 @@ func wantPrinted(t *testing.T, printed *strings.Builder, words string) {
 	}
 }
 
-func TestVolumeMove(t *testing.T) {
-	for _, tt := range []struct {
-		name    string
-		cluster answers
-		to      string
-		evict   bool
-		err     string
-		writes  []string
-	}{
-		{name: "unused", to: "n2", writes: []string{"PUT volume: Move on n2, Moving"}},
-		{name: "evicted", cluster: inUse(true), to: "n2", evict: true, writes: []string{"PUT volume: Move on n2, Evicting"}},
-		{name: "cancelled", cluster: during(claims.Move, "n2"), to: "n1", writes: []string{"PUT volume: Move on n1, Done"}},
-		{name: "in use", cluster: inUse(true), to: "n2", err: "in use by db-0"},
-		{name: "a bare pod", cluster: inUse(false), to: "n2", evict: true, err: "has no controller"},
-		{name: "the own node", to: "n1", err: "on node n1 already"},
-		{name: "no room", cluster: answers{"nodes/n2": readyNode("n2", 1)}, to: "n2", err: "has only 1Mi free"},
-		{name: "during a restore", cluster: during(claims.Restore, "n1"), to: "n2", err: "is being restored"},
-		{name: "the volume of another claim", cluster: forged(), to: "n2", err: "not bound to it"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			v, api, _ := fakeVolumes(t, withData(), tt.cluster)
-			wantError(t, v.move(t.Context(), "data", tt.to, tt.evict, time.Hour), tt.err)
-			api.wantWrites(t, tt.writes...)
-		})
-	}
-}
-
-func TestRepeatedMoveFollowsTheFirst(t *testing.T) {
-	v, api, _ := fakeVolumes(t, withData(), during(claims.Move, "n2"))
-	wantError(t, v.move(t.Context(), "data", "n2", false, time.Millisecond), "`wherry volume move data n1` cancels it")
-	api.wantWrites(t)
-}
-
-func TestMoveFromALostNode(t *testing.T) {
-	v, api, output := fakeVolumes(t, withData(), inUse(true), answers{dataPath: apierr.Unavailable("lost")})
-	api.controller = func(pv *corev1.PersistentVolume) *corev1.PersistentVolume { return pv }
-	wantError(t, v.move(t.Context(), "data", "n2", true, time.Millisecond), "`wherry volume move data n1 --evict` cancels it")
-	if want := "the move waits for node n1"; !strings.Contains(output.String(), want) {
-		t.Errorf("output %q, want %q", output, want)
-	}
-}
-
-func TestVolumeImport(t *testing.T) {
-	full := answers{"PUT nodes/n1/proxy/volumefiles/pvc-b": apierr.New(apierr.ErrInvalid, "the files do not fit")}
-	quota := answers{"POST " + claimsPath: apierr.Forbidden(claimsResource, "data", errors.New("exceeded quota"))}
-	for _, tt := range []struct {
-		name    string
-		cluster []answers
-		size    string
-		err     string
-		writes  []string
-	}{
-		{name: "a new claim", size: "32Mi", writes: []string{
-			"POST volume: Import on n2, Receiving", "PUT volumefiles", "PUT volume: Import on n2, Claiming"}},
-		{name: "over data", cluster: []answers{withData()}, writes: []string{
-			"PUT volume: Import on n1, Receiving", "PUT volumefiles", "PUT volume: Import on n1, Done"}},
-		{name: "after a killed import", cluster: []answers{withData(), during(claims.Import, "n1")}, writes: []string{
-			"PUT volume: Import on n1, Receiving", "PUT volumefiles", "PUT volume: Import on n1, Done"}},
-		{name: "a refused upload", cluster: []answers{withData(), full}, err: "do not fit", writes: []string{
-			"PUT volume: Import on n1, Receiving", "PUT volume: Import on n1, Failed"}},
-		{name: "no size", err: "pass --size"},
-		{name: "a refused claim", cluster: []answers{quota}, size: "32Mi", err: "exceeded quota"},
-		{name: "in use", cluster: []answers{withData(), inUse(true)}, err: "is in use"},
-		{name: "a lost node", cluster: []answers{withData(), lostNode()}, err: "the node of claim data is gone"},
-		{name: "during a restore", cluster: []answers{withData(), during(claims.Restore, "n1")}, err: "is being restored"},
-		{name: "the volume of another claim", cluster: []answers{withData(), forged()}, err: "not bound to it"},
-		{name: "retained data of another namespace", cluster: []answers{withoutVolume("victim", 0)},
-			err: "data of another namespace"},
-		{name: "the trash of another namespace", cluster: []answers{withoutVolume("victim", time.Hour)},
-			err: "data of another namespace"},
-		{name: "the own retained data", cluster: []answers{withoutVolume("default", 0)}, writes: []string{
-			"POST volume: Import on n2, Receiving", "PUT volumefiles", "PUT volume: Import on n2, Done"}},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			v, api, _ := fakeVolumes(t, tt.cluster...)
-			to, err := v.importTarget(t.Context(), "data", resource.MustParse(cmp.Or(tt.size, "0")), "", false)
-			if err == nil {
-				err = v.upload(t.Context(), to, strings.NewReader("archive"))
-			}
-			wantError(t, err, tt.err)
-			api.wantWrites(t, tt.writes...)
-		})
-	}
-}
-
-// stoppingPods is the answer of a node whose pods use a volume for a number of further requests.
-type stoppingPods struct{ looks int }
-
-// TestImportEvicts checks that the upload begins only when the pods have been evicted and have stopped.
-func TestImportEvicts(t *testing.T) {
-	refuse := func(pv *corev1.PersistentVolume) *corev1.PersistentVolume {
-		return claims.GiveUp(pv, "the budget forbids it")
-	}
-	for _, tt := range []struct {
-		name       string
-		controlled bool
-		controller func(*corev1.PersistentVolume) *corev1.PersistentVolume
-		err        string
-		writes     []string
-	}{
-		{name: "the pods stop", controlled: true, controller: completeTransfer, writes: []string{
-			"PUT volume: Import on n1, Evicting", "PUT volumefiles", "PUT volume: Import on n1, Done"}},
-		{name: "a refused eviction", controlled: true, controller: refuse, err: "stop the pods of claim data: failed: the budget",
-			writes: []string{"PUT volume: Import on n1, Evicting", "PUT volume: Import on n1, Failed"}},
-		{name: "a bare pod", err: "has no controller"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			v, api, _ := fakeVolumes(t, withData(), inUse(tt.controlled), answers{dataPath: &stoppingPods{looks: 2}})
-			api.controller = tt.controller
-			to, err := v.importTarget(t.Context(), "data", resource.Quantity{}, "", true)
-			if err == nil {
-				err = v.upload(t.Context(), to, strings.NewReader("archive"))
-			}
-			wantError(t, err, tt.err)
-			api.wantWrites(t, tt.writes...)
-		})
-	}
-}
-
-// TestImportInterruptedDuringEviction checks that the pods' successors do not wait for an upload that never comes.
-func TestImportInterruptedDuringEviction(t *testing.T) {
-	v, api, _ := fakeVolumes(t, withData(), inUse(true))
-	to, err := v.importTarget(t.Context(), "data", resource.Quantity{}, "", true)
-	wantError(t, err, "")
-	r, err := v.submit(t.Context(), to, claims.Transfer{Kind: claims.Import, Evict: true})
-	wantError(t, err, "")
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	v.transport = interrupted{cancel}
-	_, failure := v.awaitReceiver(ctx, to, r)
-	wantError(t, failure, "stop the pods of claim data")
-	wantError(t, v.reportUpload(ctx, r, failure), "")
-	api.wantWrites(t, "PUT volume: Import on n1, Evicting", "PUT volume: Import on n1, Failed")
-}
-
-// interrupted is an archive, or a transport to the nodes, that interrupts the command when it is used.
-type interrupted struct{ cancel context.CancelFunc }
-
-func (i interrupted) RoundTrip(*http.Request) (*http.Response, error) {
-	i.cancel()
-	return nil, context.Canceled
-}
-
-func (i interrupted) Read([]byte) (int, error) {
-	i.cancel()
-	return 0, context.Canceled
-}
-
-func TestInterruptedImportFreesItsClaim(t *testing.T) {
-	v, _, _ := fakeVolumes(t, withData())
-	to, err := v.importTarget(t.Context(), "data", resource.Quantity{}, "", false)
-	wantError(t, err, "")
-	ctx, cancel := context.WithCancel(t.Context())
-	wantError(t, v.upload(ctx, to, interrupted{cancel}), "canceled")
-	pv, err := v.volume(t.Context(), "pvc-b")
-	if got := claims.TransferOf(pv).State; err != nil || got != claims.Failed {
-		t.Errorf("state %q, error %v; want Failed", got, err)
-	}
-}
-
-func TestImportForLostVolumeNeverStartsEmpty(t *testing.T) {
-	claim, _ := boundClaim()
-	v, _, _ := fakeVolumes(t, answers{claimPath: claim})
-	to, err := v.importTarget(t.Context(), "data", resource.Quantity{}, "", false)
-	if err != nil || to.volume.Annotations[claims.HasData] == "" {
-		t.Errorf("volume %v, error %v; want %s", to.volume, err, claims.HasData)
-	}
-}
-
 func TestRequestForVolumeThatHasMoved(t *testing.T) {
 	claim, checked := boundClaim()
 	moved := checked.DeepCopy()
 	moved.Spec.NodeAffinity = claims.OnHost("n2")
 	v, api, _ := fakeVolumes(t, answers{volumePath: moved})
-	_, err := v.submit(t.Context(), target{claim: claim, volume: checked, node: "n1"}, claims.Transfer{Kind: claims.Restore})
+	_, err := v.ops().Submit(t.Context(), transfers.Target{Claim: claim, Volume: checked, Node: "n1"},
+		claims.Transfer{Kind: claims.Restore})
 	wantError(t, err, "has changed meanwhile")
 	api.wantWrites(t)
 }
@@ -512,82 +352,76 @@ func releasedVolume() answers {
 	return answers{"persistentvolumes": corev1.PersistentVolumeList{Items: []corev1.PersistentVolume{*pv}}, volumePath: pv}
 }
 
-func TestVolumePurge(t *testing.T) {
-	foreign := trashed("foreign", "data", time.Hour)
-	foreign.Spec.ClaimRef.Namespace = "other"
-	nameless := trashed("nameless", "", time.Hour)
-	nameless.Spec.ClaimRef = nil
-	all := trash(trashed("one", "data", time.Hour), trashed("two", "logs", time.Hour), trashed("kept", "data", 0),
-		foreign, nameless)
+// The claims of a pod whose node is lost are restored one by one.
+func TestRestoredClaimsOfAPodMeet(t *testing.T) {
+	logs, pv := boundClaim()
+	logs.Name = "logs"
+	logs.Spec.VolumeName = "pvc-logs"
+	pv.Name = "pvc-logs"
+	pv.Spec.CSI.VolumeHandle = pv.Name
+	pv.Spec.ClaimRef.Name = "logs"
+	pods := inUse(true)[podsPath].(corev1.PodList)
+	source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "logs"}}
+	pods.Items[0].Spec.Volumes = append(pods.Items[0].Spec.Volumes, corev1.Volume{Name: "logs", VolumeSource: source})
 	for _, tt := range []struct {
-		name      string
-		namespace string
-		names     []string
-		err       string
-		deleted   string
+		name, logsOn, preferred string
+		n2, n3                  int
+		want, warning           string
 	}{
-		{name: "a claim", namespace: "default", names: []string{"data"}, deleted: "deletedvolumes/one"},
-		{name: "a volume", namespace: "default", names: []string{"nameless"}, deleted: "deletedvolumes/nameless"},
-		{name: "a namespace", namespace: "default", deleted: "deletedvolumes/one deletedvolumes/two"},
-		{name: "all namespaces",
-			deleted: "deletedvolumes/one deletedvolumes/two deletedvolumes/foreign deletedvolumes/nameless"},
-		{name: "retained data go to the trash", namespace: "default", names: []string{"kept"}, deleted: "volumes/kept"},
-		{name: "a released volume", namespace: "default", names: []string{"pvc-b"}, err: "wherry delete pv pvc-b"},
-		{name: "a volume of another namespace", namespace: "default", names: []string{"foreign"}, err: "no node has"},
+		{name: "the second follows the first", logsOn: "n2", n2: 100, n3: 200, want: "n2"},
+		{name: "the first leaves room for the second", logsOn: "n1", preferred: "n2", n2: 50, n3: 70, want: "n3"},
+		{name: "no node has room for both", logsOn: "n1", n2: 50, n3: 40, want: "n2", warning: "may be unable to run"},
+		{name: "the first has left no room", logsOn: "n2", n2: 20, n3: 200, want: "n3", warning: "volume move data n3"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			v, api, _ := fakeVolumes(t, all, releasedVolume())
-			v.namespace = tt.namespace
-			wantError(t, v.purge(t.Context(), tt.names), tt.err)
-			var want []string
-			for name := range strings.FieldsSeq(tt.deleted) {
-				want = append(want, "DELETE "+name)
+			pv.Spec.NodeAffinity = claims.OnHost(tt.logsOn)
+			v, _, printed := fakeVolumes(t, withData(), lostNode(), answers{
+				"nodes":                      corev1.NodeList{Items: []corev1.Node{readyNode("n2", tt.n2), readyNode("n3", tt.n3)}},
+				claimsPath + "/logs":         logs,
+				"persistentvolumes/pvc-logs": pv,
+				podsPath:                     pods,
+			})
+			claim, _ := boundClaim()
+			got, err := v.ops().Target(t.Context(), claim, "", tt.preferred)
+			if err != nil || got.Node != tt.want {
+				t.Errorf("got the node %q, %v; want %s", got.Node, err, tt.want)
 			}
-			api.wantWrites(t, want...)
+			wantPrinted(t, printed, tt.warning)
 		})
 	}
 }
 
-func TestPurgeWithoutDisk(t *testing.T) {
-	v, _, _ := fakeVolumes(t, answers{trashPath: apierr.Unavailable("the disk of the volumes is missing")})
-	wantError(t, v.purge(t.Context(), []string{"data"}), "may be on node n1")
-}
-
-func TestVolumeList(t *testing.T) {
-	claim, _ := boundClaim()
-	listed := func(a answers) answers {
-		return answers{
-			claimsPath:          corev1.PersistentVolumeClaimList{Items: []corev1.PersistentVolumeClaim{*claim}},
-			"persistentvolumes": map[string]any{"items": []any{a[volumePath]}},
-		}
-	}
-	importFor := func(namespace string) *corev1.PersistentVolume {
-		pv := during(claims.Import, "n1")[volumePath].(*corev1.PersistentVolume)
-		pv.Spec.ClaimRef = &corev1.ObjectReference{Namespace: namespace, Name: "data"}
-		return pv
-	}
-	newClaims := answers{"persistentvolumes": map[string]any{"items": []any{importFor("default"), importFor("other")}}}
+func TestFollowerRetries(t *testing.T) {
+	down := apierr.Unavailable("the member is down")
+	continues := func(err error) error { return errContinues("the move", err) }
 	for _, tt := range []struct {
-		name         string
-		cluster      []answers
-		node, status string
+		name   string
+		stored bool
+		ends   []error // the last repeats
+		err    string
+		calls  int
 	}{
-		{"unused", []answers{listed(withData())}, "n1", "unused"},
-		{"used", []answers{listed(withData()), inUse(true)}, "n1", "used by db-0"},
-		{"moving", []answers{listed(during(claims.Move, "n2"))}, "n2", "moving from n1"},
-		{"importing", []answers{listed(during(claims.Import, "n1"))}, "n1", "being imported"},
-		{"importing for a new claim", []answers{newClaims}, "n1", "being imported, as a new claim"},
-		{"the volume of another claim", []answers{listed(forged())}, "-", "its volume is lost"},
-		{"released", []answers{releasedVolume()}, "n1", "retained, volume pvc-b"},
+		{name: "the member dies", stored: true, ends: []error{down, down, nil}, calls: 3},
+		{name: "no member has answered", ends: []error{down}, err: "is down", calls: 1},
+		{name: "the work fails", stored: true, ends: []error{down, errors.New("no room")}, err: "no room", calls: 2},
+		{name: "a timeout", stored: true, ends: []error{down}, err: "the move continues without this command", calls: 4},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			v, _, _ := fakeVolumes(t, tt.cluster...)
-			got, err := v.list(t.Context())
-			wantError(t, err, "")
-			want := []volumeRow{{"default", "data", tt.node, "32Mi", tt.status}}
-			if diff := gocmp.Diff(want, got, gocmp.AllowUnexported(volumeRow{})); diff != "" {
-				t.Errorf("rows (-want +got):\n%s", diff)
-			}
+			faketime.Test(t, func(t *testing.T) {
+				calls := 0
+				f := &follower{report: printedReport{out: io.Discard}, timeout: 2500 * time.Millisecond}
+				call := func(context.Context, *follower) error {
+					calls++
+					if tt.stored && calls == 1 {
+						f.show(nil, true)
+					}
+					return tt.ends[min(calls, len(tt.ends))-1]
+				}
+				wantError(t, f.run(t.Context(), call, continues), tt.err)
+				if calls != tt.calls {
+					t.Errorf("%d calls, want %d", calls, tt.calls)
+				}
+			})
 		})
 	}
 }

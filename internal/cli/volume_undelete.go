@@ -15,6 +15,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
 func (c *volumeCommands) volumeUndelete() *cobra.Command {
@@ -94,14 +95,14 @@ func (r *restorer) adopt(ctx context.Context, volume, claim string) error {
 	if nodes := nodesWith(all, volume); node == "" && len(nodes) > 1 {
 		return fmt.Errorf("the nodes %s each have a volume %s: choose one as %[2]s@NODE", strings.Join(nodes, " and "), volume)
 	}
-	i := slices.IndexFunc(all, func(d deleted) bool { return d.Name == volume && (node == "" || d.node == node) })
+	i := slices.IndexFunc(all, func(d deleted) bool { return d.Name == volume && (node == "" || d.Node == node) })
 	if i < 0 {
-		return notFound("a volume "+volume+" without a claim", unlisted)
+		return transfers.NotListed("a volume "+volume+" without a claim", unlisted)
 	}
-	if pv, err := v.volume(ctx, volume); err == nil && !isReleased(pv) {
+	if pv, err := v.ops().Volume(ctx, volume); err == nil && !transfers.IsReleased(pv) {
 		return fmt.Errorf("the name %s is in use on node %s: `wherry volume purge -n NAMESPACE %[1]s` "+
 			"moves the data of node %[3]s to the trash, where they get a name of their own",
-			volume, claims.Home(pv), all[i].node)
+			volume, claims.Home(pv), all[i].Node)
 	}
 	planned, err := r.planUndelete(ctx, pointOfDeleted(&all[i], ""), claim)
 	if err != nil {
@@ -115,21 +116,21 @@ func (r *restorer) planUndelete(ctx context.Context, from recoveryPoint, name st
 	v := r.volumes
 	data := from.deleted
 	planned := &restoration{
-		request: claims.Transfer{Kind: claims.Undelete, Trash: !data.retained()},
+		request: claims.Transfer{Kind: claims.Undelete, Trash: !data.Retained()},
 		result:  "brought back volume " + data.Name + " of " + from.time.Local().Format(time.DateTime),
 	}
-	if data.released { // no node has listed the data
-		if err := v.look(ctx, data.node, data.Name); err != nil && !apierrors.IsConflict(err) && hasData(&data.PersistentVolume) {
+	if data.Released { // no node has listed the data
+		if err := v.ops().Look(ctx, data.Node, data.Name); err != nil && !apierrors.IsConflict(err) && hasData(&data.PersistentVolume) {
 			return nil, fmt.Errorf("the data of the retained volume %s are not available on node %s: %w; "+
-				"--from selects another copy", data.Name, data.node, err)
+				"--from selects another copy", data.Name, data.Node, err)
 		}
 	}
-	present, pv, err := v.local(ctx, name)
+	present, pv, err := v.ops().Local(ctx, name)
 	template := data.newClaim(v.namespace, name)
 	switch {
-	case err == nil && pv.Name == data.Name && claims.Home(pv) == data.node:
+	case err == nil && pv.Name == data.Name && claims.Home(pv) == data.Node:
 		// A cluster that was restored from a backup may still have the claim.
-		planned.target = target{claim: present, volume: pv, node: data.node}
+		planned.Target = transfers.Target{Claim: present, Volume: pv, Node: data.Node}
 		return planned, nil
 	case present == nil && apierrors.IsNotFound(err):
 	case present != nil && err == nil, present != nil && lacksVolume(err):
@@ -142,23 +143,24 @@ func (r *restorer) planUndelete(ctx context.Context, from recoveryPoint, name st
 		return nil, err
 	}
 	template.Spec.VolumeName = data.Name
-	planned.claim = template
-	planned.node = data.node
-	planned.volume, planned.replicate, err = v.volumeFor(ctx, data, template)
+	planned.Claim = template
+	planned.Node = data.Node
+	planned.Volume, planned.Replicate, err = v.volumeFor(ctx, data, template)
 	if pv != nil && claims.Replicated(pv) { // a replicated claim stays replicated with its new data
-		planned.replicate = true
+		planned.Replicate = true
 	}
-	if err != nil || data.released { // a released volume has kept its space
+	if err != nil || data.Released { // a released volume has kept its space
 		return planned, err
 	}
 	// The trash has released the volume's unused space. The data are safer outside it all the same.
-	_, noRoom := v.place(ctx, data.node, "", demand{bytes: planned.volume.Spec.Capacity.Storage().Value(), undeletes: data.Name})
+	need := transfers.Demand{Bytes: planned.Volume.Spec.Capacity.Storage().Value(), Undeletes: data.Name}
+	noRoom := v.ops().CheckNode(ctx, data.Node, need)
 	switch {
 	case noRoom == nil:
-	case planned.replaces && claims.Home(pv) == data.node && !isRetained(pv): // the node protects them
+	case planned.Replaces && claims.Home(pv) == data.Node && !isRetained(pv): // the node protects them
 		return nil, fmt.Errorf("the claim's pods could not start, because the node has no room for both volumes: %w; "+
 			"free space there, or first use `wherry volume move %s NODE`", noRoom, name)
-	case !data.retained():
+	case !data.Retained():
 		r.warn(fmt.Sprintf("pods may be unable to mount the claim: %v; free space there, or use "+
 			"`wherry volume move %s NODE`", noRoom, name))
 	}
@@ -190,19 +192,19 @@ func (r *restorer) planReplacement(
 			return err
 		}
 	}
-	users, err := r.volumes.users(ctx, claim.Name)
+	users, err := r.volumes.ops().Users(ctx, claim.Name)
 	if err != nil {
 		return err
 	}
-	planned.users = slices.DeleteFunc(users, func(p corev1.Pod) bool { return p.Spec.NodeName == "" })
-	if err := movable(claim.Name, planned.users, r.flags.evict); err != nil {
+	planned.users = slices.DeleteFunc(users, func(p *corev1.Pod) bool { return p.Spec.NodeName == "" })
+	if err := transfers.Movable(claim.Name, planned.users, r.flags.evict); err != nil {
 		return err
 	}
 	lost, err := r.dataLost(ctx, pv)
 	if err != nil {
 		return err
 	}
-	planned.replaces = pv != nil && hasData(pv) && !lost
+	planned.Replaces = pv != nil && hasData(pv) && !lost
 	planned.request.Replaces = claim.UID
 	planned.request.Evict = true // also a pod that starts from now on must not stay with the replaced data
 	return r.checkEvictions(ctx, planned.users)
@@ -210,7 +212,7 @@ func (r *restorer) planReplacement(
 
 // checkTrash returns an error if the data of a volume would be lost with its claim.
 func (v *volumes) checkTrash(ctx context.Context, pv *corev1.PersistentVolume) error {
-	why, err := v.whyNoTrash(ctx, pv)
+	why, err := v.ops().WhyNoTrash(ctx, pv)
 	if err != nil || why == "" {
 		return err
 	}
@@ -218,30 +220,18 @@ func (v *volumes) checkTrash(ctx context.Context, pv *corev1.PersistentVolume) e
 		"use `wherry volume adopt` with another name, or delete the claim first", claims.Home(pv), why)
 }
 
-// whyNoTrash returns why the node of a volume would remove the data with their claim, or an empty string.
-func (v *volumes) whyNoTrash(ctx context.Context, pv *corev1.PersistentVolume) (string, error) {
-	node, err := v.kube.CoreV1().Nodes().Get(ctx, claims.Home(pv), metav1.GetOptions{})
-	if apierrors.IsNotFound(err) || isRetained(pv) {
-		return "", nil
-	}
-	if err != nil {
-		return "", err
-	}
-	return node.Annotations[claims.NoTrash], nil
-}
-
 // volumeFor returns the volume that gives a new claim deleted data, and whether that volume must become replicated.
 func (v *volumes) volumeFor(
 	ctx context.Context, data *deleted, claim *corev1.PersistentVolumeClaim,
 ) (_ *corev1.PersistentVolume, replicate bool, err error) {
-	if data.released {
+	if data.Released {
 		return &data.PersistentVolume, false, nil
 	}
-	class, err := v.localClass(ctx, claim)
+	class, err := v.ops().LocalClass(ctx, claim)
 	if err != nil {
 		return nil, false, err
 	}
-	pv := claims.LocalVolume(data.Name, claim, class, data.node)
+	pv := claims.LocalVolume(data.Name, claim, class, data.Node)
 	pv.Spec.Capacity = data.Spec.Capacity // the claim may request more than its volume ever had
 	if data.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
 		pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
@@ -251,7 +241,7 @@ func (v *volumes) volumeFor(
 
 // wasReplicated reports whether the data are from a replicated volume. A second replica is recognized by its name.
 func (d *deleted) wasReplicated() bool {
-	_, name := d.claim()
+	_, name := d.Claim()
 	return metav1.HasAnnotation(d.ObjectMeta, claims.WasReplicated) || strings.HasSuffix(name, claims.ReplicaSuffix)
 }
 

@@ -1,6 +1,6 @@
 // Package kubelethttp serves a node's HTTPS port, 10250. The node's health and logs, and its
 // pods, their logs and their resource usage are available to users whom the control plane
-// authorizes, and so are the data of its volumes. Exec and similar streams use the node's own sessions.
+// authorizes. Exec and similar streams use the node's own sessions.
 // The same requests arrive through the API's proxy subresource of the node (Inside), so users need not reach
 // the port. The control plane's own calls go to package nodeservice.
 package kubelethttp
@@ -63,8 +63,6 @@ type Config struct {
 	NetCheck func() netcheck.Node
 	// Logs writes a container's log with the options in the query.
 	Logs func(ctx context.Context, namespace, pod, container string, q url.Values, out io.Writer) error
-	// Volumes gives access to the volumes' data. If it is nil, the volume endpoints are not served.
-	Volumes Volumes
 	// LogDir is the directory served at /logs/. If it is empty, /logs/ is not served.
 	LogDir string
 	// Journalctl is the program that answers queries of the journal at /logs/. If it is empty, they are refused.
@@ -197,9 +195,6 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 		defer end()
 		containerLogs(ctx, cfg, w, r)
 	})
-	if cfg.Volumes != nil {
-		serveVolumes(cfg.Volumes, guarded)
-	}
 	if cfg.NetCheck != nil {
 		serveNetCheck(cfg, guarded)
 	}
@@ -209,7 +204,7 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 	guarded("/", func(w http.ResponseWriter, r *http.Request) {
 		refuse(w, apierr.New(apierr.ErrNotFound, "noded does not serve %s; it serves /healthz, /configz, /metrics, /metrics/cadvisor, "+
 			"/metrics/probes, /metrics/resource, /pods, /runningpods, /stats/summary, /services, /netcheck/, /containerLogs/, /logs/, "+
-			"/volumes/ and /deletedvolumes, and controld the rest",
+			"and controld the rest",
 			r.URL.Path))
 	})
 	return mux

@@ -8,15 +8,14 @@ import (
 
 	"google.golang.org/protobuf/types/known/anypb"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
+	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 )
-
-// stalled is how long a transfer of a volume may make no progress. The volume is locked meanwhile.
-const stalled = time.Minute
 
 // VolumeData gives access to the data of the volumes on the node's disk. Package storage provides it.
 type VolumeData interface {
@@ -31,6 +30,13 @@ type VolumeData interface {
 	DeletedVolumes() (*corev1.PersistentVolumeList, error)
 	// UndeleteVolume restores a volume from the trash.
 	UndeleteVolume(ctx context.Context, name string) error
+	// PurgeVolume removes a volume from the trash for good.
+	PurgeVolume(name string) error
+	// ImportVolume replaces a volume's files by the files of a tar archive, and ExportVolume writes such an archive.
+	// Both refuse a volume that is not bound to the claim, unless the import creates the claim. transfer is the
+	// ID of the import.
+	ImportVolume(ctx context.Context, name string, claim types.UID, transfer string, archive io.Reader) error
+	ExportVolume(ctx context.Context, name string, claim types.UID, pause time.Duration, archive io.Writer) error
 }
 
 // Volumes serves the data of the volumes and snapshots on the node's disk. volumedata.Client is its client.
@@ -45,8 +51,14 @@ func (v Volumes) ReadVolume(r *internalv1.ReadVolumeRequest, stream internalv1.N
 	if err != nil {
 		return err
 	}
+	if r.GetValidateOnly() {
+		if err := done(); err != nil {
+			return err
+		}
+		return stream.Send(&internalv1.ReadVolumeResponse{Consistency: how})
+	}
 	send := func(b []byte) error {
-		_, err := unlessStalled(func() ([]byte, error) { return nil, stream.Send(&internalv1.ReadVolumeResponse{Data: b}) })
+		_, err := volumedata.UnlessStalled(func() ([]byte, error) { return nil, stream.Send(&internalv1.ReadVolumeResponse{Data: b}) })
 		return err
 	}
 	err = stream.Send(&internalv1.ReadVolumeResponse{Consistency: how})
@@ -83,7 +95,7 @@ func (v Volumes) WriteVolume(stream internalv1.Node_WriteVolumeServer) error {
 		return apierr.BadRequest("size_bytes %d: must be positive", size)
 	}
 	next := bytestream.Payloads(stream.Recv)
-	data := bytestream.NewReader(func() ([]byte, error) { return unlessStalled(next) })
+	data := bytestream.NewReader(func() ([]byte, error) { return volumedata.UnlessStalled(next) })
 	if err := v.Data.WriteVolume(stream.Context(), volume, size, data); err != nil {
 		return err
 	}
@@ -122,30 +134,39 @@ func (v Volumes) UndeleteVolume(ctx context.Context, r *internalv1.UndeleteVolum
 	return &internalv1.UndeleteVolumeResponse{}, v.Data.UndeleteVolume(ctx, r.GetName())
 }
 
+// PurgeVolume implements internalv1.NodeServer.
+func (v Volumes) PurgeVolume(_ context.Context, r *internalv1.PurgeVolumeRequest) (*internalv1.PurgeVolumeResponse, error) {
+	return &internalv1.PurgeVolumeResponse{}, v.Data.PurgeVolume(r.GetName())
+}
+
+// ImportFiles implements internalv1.NodeServer.
+func (v Volumes) ImportFiles(stream internalv1.Node_ImportFilesServer) error {
+	first, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	next := bytestream.Payloads(stream.Recv)
+	archive := bytestream.NewReader(func() ([]byte, error) { return volumedata.UnlessStalled(next) })
+	claim := types.UID(first.GetClaimUid())
+	if err := v.Data.ImportVolume(stream.Context(), first.GetName(), claim, first.GetTransfer(), archive); err != nil {
+		return err
+	}
+	return stream.SendAndClose(&internalv1.ImportFilesResponse{})
+}
+
+// ExportFiles implements internalv1.NodeServer.
+func (v Volumes) ExportFiles(r *internalv1.ExportFilesRequest, stream internalv1.Node_ExportFilesServer) error {
+	archive := bytestream.Writer(func(b []byte) error {
+		_, err := volumedata.UnlessStalled(func() ([]byte, error) { return nil, stream.Send(&internalv1.ExportFilesResponse{Data: b}) })
+		return err
+	})
+	return v.Data.ExportVolume(stream.Context(), r.GetName(), types.UID(r.GetClaimUid()), time.Duration(r.GetPauseNanos()), archive)
+}
+
 func decodeVolume(a *anypb.Any) (*corev1.PersistentVolume, error) {
 	volume := &corev1.PersistentVolume{}
 	if err := api.FromAny(a, volume); err != nil {
 		return nil, apierr.BadRequest("volume: %v", err)
 	}
 	return volume, nil
-}
-
-// unlessStalled sends or receives one message, and gives up if that takes too long. The handler must then
-// return, which ends the transfer.
-func unlessStalled(transfer func() ([]byte, error)) ([]byte, error) {
-	type result struct {
-		data []byte
-		err  error
-	}
-	done := make(chan result, 1)
-	go func() {
-		data, err := transfer()
-		done <- result{data, err}
-	}()
-	select {
-	case r := <-done:
-		return r.data, r.err
-	case <-time.After(stalled):
-		return nil, apierr.New(apierr.ErrTimeout, "the transfer has made no progress for %s", stalled)
-	}
 }

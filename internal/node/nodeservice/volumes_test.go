@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -87,6 +88,66 @@ func (d *disk) UndeleteVolume(_ context.Context, name string) error {
 		return apierr.NotFound("persistentvolumes", name)
 	}
 	return nil
+}
+
+func (d *disk) PurgeVolume(name string) error {
+	if name != "old" {
+		return apierr.NotFound("persistentvolumes", name)
+	}
+	return nil
+}
+
+func (d *disk) ImportVolume(ctx context.Context, name string, claim types.UID, transfer string, archive io.Reader) error {
+	if claim != "uid" || transfer != "id" {
+		return apierr.BadRequest("claim %s, transfer %s", claim, transfer)
+	}
+	return d.WriteVolume(ctx, volume(name), 0, archive)
+}
+
+func (d *disk) ExportVolume(ctx context.Context, name string, claim types.UID, pause time.Duration, archive io.Writer) error {
+	if claim != "uid" || pause != time.Minute {
+		return apierr.BadRequest("claim %s, pause %v", claim, pause)
+	}
+	data, _, _, err := d.OpenVolume(ctx, name, pause)
+	if err == nil {
+		_, err = data.WriteTo(archive)
+	}
+	return err
+}
+
+func TestFilesInAndOut(t *testing.T) {
+	c := serveDisk(t, &disk{})
+	large := bytes.Repeat([]byte("rows"), 2<<20)
+	if err := c.Import(t.Context(), "data", "uid", "id", bytes.NewReader(large)); err != nil {
+		t.Fatal(err)
+	}
+	export := func(name string) ([]byte, error) {
+		archive, err := c.Export(t.Context(), name, "uid", time.Minute)
+		if err != nil {
+			return nil, err
+		}
+		defer archive.Close()
+		return io.ReadAll(archive)
+	}
+	if got, err := export("data"); err != nil || !bytes.Equal(got, large) {
+		t.Errorf("received %d of %d bytes, %v", len(got), len(large), err)
+	}
+	if _, err := export("torn"); err == nil {
+		t.Error("an incomplete archive looks complete")
+	}
+	if _, err := export("other"); !errors.Is(err, apierr.ErrNotFound) {
+		t.Errorf("export a missing volume: %v", err)
+	}
+	// The reason of a refusal arrives although the member is still sending.
+	if err := c.Import(t.Context(), "other", "uid", "id", bytes.NewReader(large)); !errors.Is(err, apierr.ErrAlreadyExists) {
+		t.Errorf("a refused import: %v", err)
+	}
+	if err := c.Purge(t.Context(), "old"); err != nil {
+		t.Error(err)
+	}
+	if err := c.Purge(t.Context(), "other"); !errors.Is(err, apierr.ErrNotFound) {
+		t.Errorf("purge a missing volume: %v", err)
+	}
 }
 
 func serveDisk(t *testing.T, d *disk) volumedata.Client {
@@ -194,12 +255,12 @@ func TestListOfDeletedVolumesIsLimited(t *testing.T) {
 func TestStalledTransferEnds(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		began := time.Now()
-		_, err := unlessStalled(func() ([]byte, error) {
+		_, err := volumedata.UnlessStalled(func() ([]byte, error) {
 			<-t.Context().Done()
 			return nil, nil
 		})
-		if took := time.Since(began); !errors.Is(err, apierr.ErrTimeout) || took != stalled {
-			t.Errorf("got %v after %s, want a timeout after %s", err, took, stalled)
+		if took := time.Since(began); !errors.Is(err, apierr.ErrTimeout) || took != volumedata.Stalled {
+			t.Errorf("got %v after %s, want a timeout after %s", err, took, volumedata.Stalled)
 		}
 	})
 }

@@ -51,7 +51,7 @@ type image struct{ *os.File }
 // WriteTo implements io.WriterTo.
 func (i image) WriteTo(w io.Writer) (int64, error) { return 0, sparse.Send(w, i.File) }
 
-// OpenVolume implements nodeservice.VolumeData and kubelethttp.Volumes.
+// OpenVolume implements nodeservice.VolumeData.
 func (d *Data) OpenVolume(
 	ctx context.Context, name string, pause time.Duration,
 ) (io.WriterTo, string, func() error, error) {
@@ -188,7 +188,7 @@ func (d *Data) WriteVolume(
 	return nil
 }
 
-// DiscardVolume implements kubelethttp.Volumes.
+// DiscardVolume implements nodeservice.VolumeData.
 func (d *Data) DiscardVolume(ctx context.Context, v *corev1.PersistentVolume) error {
 	name := v.Name
 	h, err := d.guard.hold(ctx, name)
@@ -205,7 +205,7 @@ func (d *Data) DiscardVolume(ctx context.Context, v *corev1.PersistentVolume) er
 	return d.replicas.Discard(ctx, v, func() error { return dataError(name, d.local.Trash.Discard(name, v)) })
 }
 
-// DeletedVolumes implements kubelethttp.Volumes.
+// DeletedVolumes implements nodeservice.VolumeData.
 func (d *Data) DeletedVolumes() (*corev1.PersistentVolumeList, error) {
 	trash, err := d.local.Trash.List()
 	if err != nil {
@@ -258,7 +258,7 @@ func (d *Data) UndeleteVolume(ctx context.Context, name string) error {
 	return nil
 }
 
-// PurgeVolume implements kubelethttp.Volumes.
+// PurgeVolume implements nodeservice.VolumeData.
 func (d *Data) PurgeVolume(name string) error {
 	defer d.statusChanged.Send()
 	return dataError(name, d.local.Trash.Purge(name))

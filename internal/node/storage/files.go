@@ -67,7 +67,7 @@ func (d *Data) FillVolume(
 // tarMemory limits tar, in bytes.
 const tarMemory = 512 << 20
 
-// ImportVolume implements kubelethttp.Volumes.
+// ImportVolume implements nodeservice.VolumeData.
 func (d *Data) ImportVolume(
 	ctx context.Context, name string, claim types.UID, transfer string, archive io.Reader,
 ) error {
@@ -112,7 +112,7 @@ func importEnded(volume string) error {
 		errors.New("the import was given up or replaced, or has not reached the node: repeat the command"))
 }
 
-// ExportVolume implements kubelethttp.Volumes.
+// ExportVolume implements nodeservice.VolumeData.
 func (d *Data) ExportVolume(
 	ctx context.Context, name string, claim types.UID, pause time.Duration, archive io.Writer,
 ) (err error) {

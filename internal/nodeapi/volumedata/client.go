@@ -1,15 +1,18 @@
 package volumedata
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/anypb"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
@@ -47,18 +50,23 @@ func (c Client) read(ctx context.Context, what string, r *internalv1.ReadVolumeR
 		cancel()
 		return nil, "", c.failed(err)
 	}
+	return c.download(what, bytestream.Payloads(stream.Recv), cancel), first.GetConsistency(), nil
+}
+
+// download returns a reader of the data that next receives. cancel ends the call.
+func (c Client) download(what string, next func() ([]byte, error), cancel func()) io.ReadCloser {
 	data := bytestream.NewReader(func() ([]byte, error) {
 		stall := time.AfterFunc(stallTimeout, cancel)
-		m, err := stream.Recv()
+		chunk, err := next()
 		if !stall.Stop() {
 			return nil, c.failed(apierr.Unavailable("no data of %s have arrived for %v", what, stallTimeout))
 		}
 		if errors.Is(err, io.EOF) {
 			return nil, io.EOF
 		}
-		return m.GetData(), apierr.Foreign(c.failed(err)) // the reader's caller may be asking about another node
+		return chunk, apierr.Foreign(c.failed(err)) // the reader's caller may be asking about another node
 	})
-	return bytestream.ReadCloser{Reader: data, Cancel: cancel}, first.GetConsistency(), nil
+	return bytestream.ReadCloser{Reader: data, Cancel: cancel}
 }
 
 // Presence says whether a node has the data of a volume.
@@ -74,7 +82,7 @@ const (
 
 // Look asks whether the node has the data of a volume.
 func (c Client) Look(ctx context.Context, volume string) (Presence, error) {
-	data, _, err := c.Read(ctx, volume, 0)
+	data, _, err := c.read(ctx, "volume "+volume, &internalv1.ReadVolumeRequest{Name: volume, ValidateOnly: true})
 	switch {
 	case err == nil:
 		return Present, data.Close()
@@ -98,17 +106,72 @@ func (c Client) Write(ctx context.Context, v *corev1.PersistentVolume, size int6
 	if err != nil {
 		return c.failed(err)
 	}
-	err = stream.Send(&internalv1.WriteVolumeRequest{Volume: volume, SizeBytes: size})
+	chunk := func(b []byte) *internalv1.WriteVolumeRequest { return &internalv1.WriteVolumeRequest{Data: b} }
+	_, err = Upload(stream, &internalv1.WriteVolumeRequest{Volume: volume, SizeBytes: size}, chunk, data)
+	return c.failed(err)
+}
+
+// Upload sends a first message, and then the data. It closes the stream only if the data are complete.
+func Upload[Request, Response any](
+	stream grpc.ClientStreamingClient[Request, Response], first *Request, chunk func([]byte) *Request, data io.Reader,
+) (*Response, error) {
+	err := stream.Send(first)
 	if err == nil {
-		send := func(b []byte) error { return stream.Send(&internalv1.WriteVolumeRequest{Data: b}) }
+		send := func(b []byte) error { return stream.Send(chunk(b)) }
 		_, err = io.Copy(bytestream.Writer(send), data)
 	}
 	switch {
 	case err == nil:
-		_, err = stream.CloseAndRecv()
-	case errors.Is(err, io.EOF): // the node has ended the call; never signal the end of incomplete data
-		err = stream.RecvMsg(&internalv1.WriteVolumeResponse{})
+		return stream.CloseAndRecv()
+	case errors.Is(err, io.EOF): // the server has ended the call; never signal the end of incomplete data
+		response := new(Response)
+		return response, stream.RecvMsg(response)
 	}
+	return nil, err
+}
+
+// Import gives a volume the files of a tar archive. Existing data move to the trash when the import is complete.
+// The node refuses the archive unless transfer is the ID of the import that the volume is waiting for.
+// claim is the UID of the volume's claim, if that exists.
+func (c Client) Import(ctx context.Context, volume string, claim types.UID, transfer string, archive io.Reader) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel() // as in Write
+	stream, err := c.Node.ImportFiles(ctx)
+	if err != nil {
+		return c.failed(err)
+	}
+	first := &internalv1.ImportFilesRequest{Name: volume, ClaimUid: string(claim), Transfer: transfer}
+	chunk := func(b []byte) *internalv1.ImportFilesRequest { return &internalv1.ImportFilesRequest{Data: b} }
+	_, err = Upload(stream, first, chunk, archive)
+	return c.failed(err)
+}
+
+// Export returns a volume's files as a tar archive. Pods that use the volume may be paused for up to pause.
+// The node refuses a volume that is not bound to the claim with the UID. Only io.EOF means that the archive is complete.
+func (c Client) Export(ctx context.Context, volume string, claim types.UID, pause time.Duration) (io.ReadCloser, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	stream, err := c.Node.ExportFiles(ctx, &internalv1.ExportFilesRequest{Name: volume, ClaimUid: string(claim), PauseNanos: int64(pause)})
+	var first *internalv1.ExportFilesResponse
+	if err == nil {
+		first, err = stream.Recv() // the node may copy and check the volume first
+	}
+	if errors.Is(err, io.EOF) {
+		err = apierr.Unavailable("it has sent an empty archive")
+	}
+	if err != nil {
+		cancel()
+		return nil, c.failed(err)
+	}
+	rest := c.download("volume "+volume, bytestream.Payloads(stream.Recv), cancel)
+	return struct {
+		io.Reader
+		io.Closer
+	}{io.MultiReader(bytes.NewReader(first.GetData()), rest), rest}, nil
+}
+
+// Purge removes the data of a deleted volume for good.
+func (c Client) Purge(ctx context.Context, volume string) error {
+	_, err := c.Node.PurgeVolume(ctx, &internalv1.PurgeVolumeRequest{Name: volume})
 	return c.failed(err)
 }
 
@@ -122,7 +185,8 @@ func (c Client) Discard(ctx context.Context, v *corev1.PersistentVolume) error {
 	return c.failed(err)
 }
 
-// Deleted returns the volumes whose data can be restored, as Node.Deleted does.
+// Deleted returns the volumes whose data can be restored: those in the trash, the oldest first, and then, without a
+// deletionTimestamp, data that belong to no volume of the node. Volumes with invalid names are left out and reported in the error.
 func (c Client) Deleted(ctx context.Context) ([]corev1.PersistentVolume, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
+	"unicode"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -158,4 +160,10 @@ func (c Client) Revert(ctx context.Context, v *corev1.PersistentVolume, snapshot
 	}
 	_, err = c.Node.RevertVolume(ctx, &internalv1.RevertVolumeRequest{Volume: volume, Snapshot: snapshot, Id: id})
 	return c.failed(err)
+}
+
+// validName reports whether a name is safe to print, and as one segment of a path.
+func validName(name string) bool {
+	return name != "" && name != "." && name != ".." &&
+		!strings.ContainsFunc(name, func(r rune) bool { return r == '/' || r == '%' || !unicode.IsPrint(r) })
 }

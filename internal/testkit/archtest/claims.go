@@ -22,7 +22,7 @@ var volumeNameReaders = []string{
 	"apiserver/admission/userns.go",    // reads only the type of a volume that the claim may get later
 	"apiserver/admission/volume.go",    // checks the reservation of a volume that is about to be bound
 	"controllers/attachdetach/find.go", // only wakes the controller
-	"cli/volume_target.go",             // checks the name before it creates the volume
+	"volumestate/transfers/target.go",  // checks the name before it creates the volume
 }
 
 // oneWayToVolumes checks that only claims.VolumeOf leads from a claim to its volume. Other code may compare

@@ -82,7 +82,7 @@ func Wherry() Rules {
 			"scheduler":   {Control, "reconcile store volumestate api base"},
 			"controllers": {Control, "apiserver reconcile scheduler store pki routecompiler routing nodeapi settings volumestate api base"},
 			"dispatch":    {Control, "apiserver store routecompiler routing nodeapi image settings volumestate api base"},
-			"nodecalls":   {Control, "dispatch apiserver store backup routecompiler routing nodeapi image api base"},
+			"nodecalls":   {Control, "dispatch apiserver store backup routecompiler routing nodeapi image settings volumestate api base"},
 			"cluster":     {Control, "raftstore apiserver store backup pki nodeapi settings volumestate api base"},
 			"health":      {Control, "cluster store routecompiler routing nodeapi image settings report volumestate api base"},
 
@@ -120,7 +120,8 @@ func Wherry() Rules {
 			`api/deviceclaims api/rights report/remedy report/routepages volumestate/secondaries`,
 			// Contracts and mechanisms.
 			`nodeapi/assignment api/catalog routecompiler/gateways image/imports api/kinds/* settings
-			volumestate/snapshots nodeapi/volumedata backup/job image/imagereport store raftstore/raftdisk raftstore/raftnet apiserver/webhook
+			volumestate/snapshots volumestate/transfers nodeapi/volumedata backup/job image/imagereport
+			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
 			dns network network/announce network/netpolicy network/svcproxy ingress/kube ingress/proxy/* ingress/statedir
 			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats
 			runtime runtime/apparmor runtime/images volumes volumes/devmapper volumes/drbd volumes/sparse`,
@@ -165,7 +166,7 @@ func Wherry() Rules {
 		// libct passes its system call filter through a debug message of libcontainer.
 		MessageReaders: `base/messages runtime/runc/libct`,
 		// Each is about to be replaced. Do not add to this list.
-		LargeTypes: `cli.volumes cli/compose/deploy.plan`,
+		LargeTypes: `cli/compose/deploy.plan`,
 		Sole: map[string]string{
 			"github.com/google/nftables":            "network/nft",
 			"github.com/vishvananda/netlink":        "netns network/link",

@@ -20,7 +20,6 @@ var transportUsers = map[string]string{
 	// Connections to noded's HTTP server are only for the users of the proxy subresource.
 	"internalv1.DialStart": "nodecalls/podstreams node/nodeservice",
 	"DialBackend":          "kubeapi nodecalls/podstreams",
-	"volumedata.Node":      "cli",
 }
 
 // oneTransport checks that only the tunnel leads from the control plane to a node.
@@ -43,11 +42,8 @@ func (b *body) oneTransport() {
 
 // qualified returns a selected name as transportUsers has it, however the file has named its imports.
 func (b *body) qualified(s *ast.SelectorExpr) string {
-	switch {
-	case selects(s, b.nameOf(Module+"/gen/internalv1")):
+	if selects(s, b.nameOf(Module+"/gen/internalv1")) {
 		return "internalv1." + s.Sel.Name
-	case selects(s, b.nameOf(Module+"/internal/nodeapi/volumedata")):
-		return "volumedata." + s.Sel.Name
 	}
 	return s.Sel.Name
 }

@@ -7,7 +7,7 @@ import (
 
 func TestSecondTransportToNodes(t *testing.T) {
 	const controller = "internal/controllers/job/call.go"
-	const head = "package x\nimport (pb \"" + Module + "/gen/internalv1\"; \"" + Module + "/internal/nodeapi/volumedata\")\n"
+	const head = "package x\nimport (pb \"" + Module + "/gen/internalv1\")\n"
 	for _, tt := range []struct {
 		name, file, code string
 		refused          bool
@@ -19,8 +19,6 @@ func TestSecondTransportToNodes(t *testing.T) {
 		{"the service on a port", "cmd/noded/serve.go", "var _ = pb.RegisterNodeServer", true},
 		{"a raw connection to noded", controller, "var _ = nodes.DialBackend(ctx, api.Backend{Noded: true})", true},
 		{"the same by the generated client", controller, "var _ = pb.DialStart{Noded: true}", true},
-		{"the HTTP client for volumes", controller, "var _ volumedata.Node", true},
-		{"the same in the command", "internal/cli/volume.go", "var _ volumedata.Node", false},
 		{"noded's port", controller, `var _ = address + ":10250"`, true},
 		{"a request in the session", "gen/internalv1/nodes.pb.go", "type SessionResponse_ImagesCall struct{}", true},
 		{"a known message of the session", "gen/internalv1/nodes.pb.go", "type SessionResponse_Delta struct{}", false},

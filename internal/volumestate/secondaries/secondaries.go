@@ -1,5 +1,5 @@
-// Package secondaries chooses the node for the second replica of a replicated volume. The scheduler, the controllers and the command
-// line share these rules.
+// Package secondaries chooses the node for the second replica of a replicated volume. The scheduler, the controllers and the service
+// Volumes share these rules.
 package secondaries
 
 import (
@@ -50,14 +50,15 @@ func (r Request) Refusal(n *corev1.Node, used int64) string {
 		return fmt.Sprintf("node %s has %s of free space for volumes, but needs %s (free space there, or request less)",
 			n.Name, claims.FormatRoom(room), resource.NewQuantity(r.Size, resource.BinarySI))
 	}
-	return r.podRefusal(n)
-}
-
-func (r Request) podRefusal(n *corev1.Node) string {
 	if taint := placement.Untolerated(n, nil); taint != nil && len(r.Pods) == 0 {
 		return fmt.Sprintf("node %s has the taint %s", n.Name, taint.Key)
 	}
-	for _, p := range r.Pods {
+	return PodRefusal(n, r.Pods)
+}
+
+// PodRefusal returns why the taints or labels of a node keep one of the pods away, with the remedy, or "".
+func PodRefusal(n *corev1.Node, pods []*corev1.Pod) string {
+	for _, p := range pods {
 		if taint := placement.Untolerated(n, p.Spec.Tolerations); taint != nil {
 			return fmt.Sprintf("node %s has the taint %s (pod %s needs a toleration)", n.Name, taint.Key, p.Name)
 		}
