@@ -8,6 +8,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/seal"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/backupscheduler"
+	"github.com/wherry-project/wherry/internal/cluster/history"
 	"github.com/wherry-project/wherry/internal/cluster/membercmd"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
@@ -20,11 +21,16 @@ func (d *controld) newBackupScheduler() *backupscheduler.Scheduler {
 		Cluster: d.member.Settings.ClusterID, Store: d.raft, Event: d.events.Recorder.Event, Log: d.log,
 		Transport: d.calls.Backups, LastHeartbeat: d.nodes.LastHeartbeat,
 		Writer: d.api.As(api.User{Name: "system:apiserver", Groups: []string{pki.MastersGroup}}),
-		Source: d.cluster.Source, Identify: d.users.Call, Connect: d.dial.Connect,
+		Source: d.cluster.Source, Identify: d.users.Call, Connect: d.dial.Connect, Lineage: cluster.Lineage,
 		Drill: func(ctx context.Context, state io.Reader) (string, error) {
 			return membercmd.DrillInSubprocess(ctx, d.cfg, state)
 		},
 		Keyring: func(keys []seal.Key) store.Sealer { return cluster.OpenKeyring(keys) },
 		Members: func() map[string]string { return cluster.AddressesByName(d.raft) },
 	}
+}
+
+// newHistory connects the catalog of restore points to the other parts.
+func (d *controld) newHistory() *history.Server {
+	return &history.Server{Store: d.raft, Nodes: d.nodes, Identify: d.users.Call, Authorize: d.api.Authorize}
 }

@@ -95,6 +95,9 @@ func publicCalls(b *callsBed) []publicCall {
 
 		{"Diagnostics.DiagnoseDaemon", administrators, &wherryv1.DiagnoseDaemonRequest{Node: "n2", Daemon: wherryv1.Daemon_DAEMON_NODED}},
 
+		{"History.ListRestorePoints", viewers, &wherryv1.ListRestorePointsRequest{Namespace: "victim"}},
+		{"History.ListRestorePoints", tenants, &wherryv1.ListRestorePointsRequest{Namespace: "other"}},
+
 		{"Images.ExportImage", administrators, &wherryv1.ExportImageRequest{Node: "n2", Reference: image}},
 		{"Images.ImportImages", administrators, &wherryv1.ImportImagesRequest{Data: archive}},
 		{"Images.InspectImage", administrators, &wherryv1.InspectImageRequest{Node: "n2", Reference: image}},

@@ -371,6 +371,7 @@ func (b *callsBed) serveNode(_ any, stream grpc.ServerStream) error {
 		return err
 	}
 	reads := []string{
+		"ListCopies",
 		"ListImages", "MissingLayers", "ExportImage", "Logs", "ListEndedPods", "EndedLogs", "Diagnose", "Usage", "History",
 		"ListDeletedVolumes", "ExportFiles",
 	}

@@ -68,6 +68,7 @@ func (d *controld) grpcServer() *grpc.Server {
 	internalv1.RegisterMembershipServer(s, d.cluster)
 	wherryv1.RegisterBackupsServer(s, d.backups)
 	internalv1.RegisterBackupLocationsServer(s, d.backups)
+	wherryv1.RegisterHistoryServer(s, d.newHistory())
 	wherryv1.RegisterStatusServer(s, d.status)
 	wherryv1.RegisterRoutesServer(s, &routelist.Server{
 		Store: d.raft, Compiled: d.routes.Compiled, Identify: d.users.Call, Authorize: d.api.Authorize,

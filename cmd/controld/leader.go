@@ -8,6 +8,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
+	"github.com/wherry-project/wherry/internal/cluster/history"
 	"github.com/wherry-project/wherry/internal/cluster/restore"
 	"github.com/wherry-project/wherry/internal/cluster/upkeep"
 	"github.com/wherry-project/wherry/internal/controllers"
@@ -38,7 +39,8 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 		Serving:  d.serving,
 		Fixtures: bootstrap.Fixtures(d.cfg.Bootstrap(d.member.Settings, d.api.Kinds(), controllers.Roles())),
 		CA:       d.cluster.CAs().Trusted, Schemas: d.openapi.V3, Authority: d.cluster.CAs().UserAuthority, Rewound: cluster.Rewound,
-		Tokens: d.tokens, Queues: d.queues, Scheduler: d.scheduler, Host: d.member.Name, Log: d.log,
+		Lineage: history.Lineage,
+		Tokens:  d.tokens, Queues: d.queues, Scheduler: d.scheduler, Host: d.member.Name, Log: d.log,
 	})...)
 }
 

@@ -35,7 +35,7 @@ func TestBackups(t *testing.T) {
 	d.Fails("wrong passphrase", "wherry backup configure --passphrase-file - n2:/var/usb <<<other")
 	d.Fails("must be never, or a schedule", "wherry annotate pvc data-db-0 wherry.dev/backup-schedule=nightly")
 	d.Prints("claim shop/data-db-0: backup", "wherry backup now")
-	first := d.Sh(testbed.Client, "wherry backup list data-db-0 2>/dev/null | awk 'NR == 2 { print $3 }'")
+	first := d.Sh(testbed.Client, "wherry history pvc/data-db-0 | awk '/repository/ { id = $1 } END { print id }'")
 	d.Sh(testbed.Client, write+"two; wherry backup now data-db-0; "+write+"three")
 
 	// The commands of the manual, with nothing but restic and the passphrase.

@@ -238,7 +238,7 @@ func (l *loss) restoreExport() {
 }
 
 func (l *loss) undeleteClaims() {
-	l.sites[0].AwaitPod("deploy/photos") // with an empty volume
+	l.Says(testbed.Client, "ClaimAwaitsChoice", "sh", "-c", "wherry -n "+l.sites[0].Namespace+" status || true") // no pod starts empty
 	for _, s := range l.sites {
 		l.Log(s.Do("wherry volume undelete photos --evict"))
 	}

@@ -113,7 +113,7 @@ func TestOffsiteFaults(t *testing.T) {
 	d := b.Cluster
 	b.Write("first")
 	d.Sh(testbed.Client, fixture.Unscheduled+"; wherry backup configure "+fixture.S3Address+fixture.S3Flags+"; wherry backup now")
-	first := d.Sh(testbed.Client, "wherry backup list data-db-0 2>/dev/null | awk 'NR == 2 { print $3 }'")
+	first := d.Sh(testbed.Client, "wherry history pvc/data-db-0 | awk '/repository/ { id = $1 } END { print id }'")
 	for name, fault := range map[string]func() func(){
 		"noded":      b.KillNoded,
 		"power":      func() func() { return cutPower(b) },
@@ -136,7 +136,8 @@ func TestOffsiteFaults(t *testing.T) {
 	d.Sh(testbed.Client, `wherry exec db-0 -- rm /data/holes; wherry annotate pvc/data-db-0 wherry.dev/backup-schedule=never
 		timeout 300 wherry backup now old; wherry annotate pvc/data-db-0 wherry.dev/backup-schedule-`)
 
-	count := func() string { return d.Sh(testbed.Client, "wherry backup list data-db-0 2>/dev/null | tail -n 1") }
+	const newest = "wherry history pvc/data-db-0 2>/dev/null | awk '/repository/ && !n++ { print $1 }'"
+	count := func() string { return d.Sh(testbed.Client, newest) }
 	before := count()
 	d.Sh(testbed.Client, `wherry -n kube-system patch configmap wherry -p 'data: {backup-schedule: "* * * * *"}'`)
 	harness.Eventually(t, func() error {

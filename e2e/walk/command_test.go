@@ -199,7 +199,7 @@ func (u *call) do(line string, err error) bool {
 var (
 	// claimCommand matches the commands that give one claim other data, with the claim and what follows it.
 	claimCommand = regexp.MustCompile(`(?:volume (?:undelete|revert|import)|backup restore) (\w\S*)(.*)`)
-	adoptCommand = regexp.MustCompile(`volume adopt (\S+) (\S+)`)
+	adoptCommand = regexp.MustCompile(`volume adopt '?([^\s@]+)\S* (\S+)`)
 	// namedCopy matches the name of a copy among the words after the claim.
 	namedCopy = regexp.MustCompile(`(?:^ |--from |--at )(\w[\w.-]*)`)
 	// replacedData matches what a command prints when a claim has got a copy.
@@ -234,7 +234,7 @@ func (s *step) interpret(r result) {
 		s.change(func(i *intent) { i.purged = true })
 	case strings.Contains(r.line, "--with-data"):
 		s.permit(permit{name: updateSnapshots}, s.app.claims()...)
-	case strings.Contains(r.line, "rollback-request=proceed"):
+	case strings.Contains(r.line, "rollback-request=proceed"), strings.Contains(r.line, "local.wherry.dev/hold-"):
 		s.excuse()
 	}
 }

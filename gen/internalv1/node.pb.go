@@ -3452,6 +3452,139 @@ func (x *NodeSnapshot) GetPausedNanos() int64 {
 	return 0
 }
 
+type ListCopiesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListCopiesRequest) Reset() {
+	*x = ListCopiesRequest{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCopiesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCopiesRequest) ProtoMessage() {}
+
+func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
+func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{66}
+}
+
+// ListCopiesResponse describes one copy.
+type ListCopiesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "volume", "trash" or "snapshot".
+	Form   string `protobuf:"bytes,1,opt,name=form,proto3" json:"form,omitempty"`
+	Handle string `protobuf:"bytes,2,opt,name=handle,proto3" json:"handle,omitempty"`
+	// The value of the annotation local.wherry.dev/stamp that is stored with the data.
+	Stamp string `protobuf:"bytes,3,opt,name=stamp,proto3" json:"stamp,omitempty"`
+	// Not empty if the volume has lived on without these data, such as "-moved".
+	Suffix string `protobuf:"bytes,4,opt,name=suffix,proto3" json:"suffix,omitempty"`
+	// The moment that the copy shows, in nanoseconds since 1970.
+	TimeUnixNano  int64 `protobuf:"varint,5,opt,name=time_unix_nano,json=timeUnixNano,proto3" json:"time_unix_nano,omitempty"`
+	UsedBytes     int64 `protobuf:"varint,6,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	CapacityBytes int64 `protobuf:"varint,7,opt,name=capacity_bytes,json=capacityBytes,proto3" json:"capacity_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListCopiesResponse) Reset() {
+	*x = ListCopiesResponse{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCopiesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCopiesResponse) ProtoMessage() {}
+
+func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
+func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *ListCopiesResponse) GetForm() string {
+	if x != nil {
+		return x.Form
+	}
+	return ""
+}
+
+func (x *ListCopiesResponse) GetHandle() string {
+	if x != nil {
+		return x.Handle
+	}
+	return ""
+}
+
+func (x *ListCopiesResponse) GetStamp() string {
+	if x != nil {
+		return x.Stamp
+	}
+	return ""
+}
+
+func (x *ListCopiesResponse) GetSuffix() string {
+	if x != nil {
+		return x.Suffix
+	}
+	return ""
+}
+
+func (x *ListCopiesResponse) GetTimeUnixNano() int64 {
+	if x != nil {
+		return x.TimeUnixNano
+	}
+	return 0
+}
+
+func (x *ListCopiesResponse) GetUsedBytes() int64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
+func (x *ListCopiesResponse) GetCapacityBytes() int64 {
+	if x != nil {
+		return x.CapacityBytes
+	}
+	return 0
+}
+
 type TakeSnapshotRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A file name that is never used for another snapshot.
@@ -3468,7 +3601,7 @@ type TakeSnapshotRequest struct {
 
 func (x *TakeSnapshotRequest) Reset() {
 	*x = TakeSnapshotRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[66]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3480,7 +3613,7 @@ func (x *TakeSnapshotRequest) String() string {
 func (*TakeSnapshotRequest) ProtoMessage() {}
 
 func (x *TakeSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[66]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3493,7 +3626,7 @@ func (x *TakeSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *TakeSnapshotRequest) GetHandle() string {
@@ -3533,7 +3666,7 @@ type TakeSnapshotResponse struct {
 
 func (x *TakeSnapshotResponse) Reset() {
 	*x = TakeSnapshotResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[67]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3545,7 +3678,7 @@ func (x *TakeSnapshotResponse) String() string {
 func (*TakeSnapshotResponse) ProtoMessage() {}
 
 func (x *TakeSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[67]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3558,7 +3691,7 @@ func (x *TakeSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *TakeSnapshotResponse) GetSnapshot() *NodeSnapshot {
@@ -3577,7 +3710,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[68]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3589,7 +3722,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[68]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3602,7 +3735,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *DeleteSnapshotRequest) GetHandle() string {
@@ -3620,7 +3753,7 @@ type DeleteSnapshotResponse struct {
 
 func (x *DeleteSnapshotResponse) Reset() {
 	*x = DeleteSnapshotResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[69]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3632,7 +3765,7 @@ func (x *DeleteSnapshotResponse) String() string {
 func (*DeleteSnapshotResponse) ProtoMessage() {}
 
 func (x *DeleteSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[69]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3645,7 +3778,7 @@ func (x *DeleteSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 type ListSnapshotsRequest struct {
@@ -3656,7 +3789,7 @@ type ListSnapshotsRequest struct {
 
 func (x *ListSnapshotsRequest) Reset() {
 	*x = ListSnapshotsRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[70]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3668,7 +3801,7 @@ func (x *ListSnapshotsRequest) String() string {
 func (*ListSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[70]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3681,7 +3814,7 @@ func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 type ListSnapshotsResponse struct {
@@ -3693,7 +3826,7 @@ type ListSnapshotsResponse struct {
 
 func (x *ListSnapshotsResponse) Reset() {
 	*x = ListSnapshotsResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[71]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3705,7 +3838,7 @@ func (x *ListSnapshotsResponse) String() string {
 func (*ListSnapshotsResponse) ProtoMessage() {}
 
 func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[71]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3718,7 +3851,7 @@ func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ListSnapshotsResponse) GetSnapshot() *NodeSnapshot {
@@ -3742,7 +3875,7 @@ type RevertVolumeRequest struct {
 
 func (x *RevertVolumeRequest) Reset() {
 	*x = RevertVolumeRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[72]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3754,7 +3887,7 @@ func (x *RevertVolumeRequest) String() string {
 func (*RevertVolumeRequest) ProtoMessage() {}
 
 func (x *RevertVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[72]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3767,7 +3900,7 @@ func (x *RevertVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RevertVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RevertVolumeRequest) GetVolume() *anypb.Any {
@@ -3799,7 +3932,7 @@ type RevertVolumeResponse struct {
 
 func (x *RevertVolumeResponse) Reset() {
 	*x = RevertVolumeResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[73]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3811,7 +3944,7 @@ func (x *RevertVolumeResponse) String() string {
 func (*RevertVolumeResponse) ProtoMessage() {}
 
 func (x *RevertVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[73]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3824,7 +3957,7 @@ func (x *RevertVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertVolumeResponse.ProtoReflect.Descriptor instead.
 func (*RevertVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 type RunBackupJobRequest struct {
@@ -3850,7 +3983,7 @@ type RunBackupJobRequest struct {
 
 func (x *RunBackupJobRequest) Reset() {
 	*x = RunBackupJobRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[74]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3862,7 +3995,7 @@ func (x *RunBackupJobRequest) String() string {
 func (*RunBackupJobRequest) ProtoMessage() {}
 
 func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[74]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3875,7 +4008,7 @@ func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobRequest.ProtoReflect.Descriptor instead.
 func (*RunBackupJobRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RunBackupJobRequest) GetId() string {
@@ -3956,7 +4089,7 @@ type BackupJobVolume struct {
 
 func (x *BackupJobVolume) Reset() {
 	*x = BackupJobVolume{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[75]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3968,7 +4101,7 @@ func (x *BackupJobVolume) String() string {
 func (*BackupJobVolume) ProtoMessage() {}
 
 func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[75]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3981,7 +4114,7 @@ func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobVolume.ProtoReflect.Descriptor instead.
 func (*BackupJobVolume) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *BackupJobVolume) GetVolume() *anypb.Any {
@@ -4029,7 +4162,7 @@ type RunBackupJobResponse struct {
 
 func (x *RunBackupJobResponse) Reset() {
 	*x = RunBackupJobResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[76]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4041,7 +4174,7 @@ func (x *RunBackupJobResponse) String() string {
 func (*RunBackupJobResponse) ProtoMessage() {}
 
 func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[76]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4054,7 +4187,7 @@ func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobResponse.ProtoReflect.Descriptor instead.
 func (*RunBackupJobResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RunBackupJobResponse) GetResults() []*BackupJobResult {
@@ -4092,7 +4225,7 @@ type BackupJobResult struct {
 
 func (x *BackupJobResult) Reset() {
 	*x = BackupJobResult{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[77]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4104,7 +4237,7 @@ func (x *BackupJobResult) String() string {
 func (*BackupJobResult) ProtoMessage() {}
 
 func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[77]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4117,7 +4250,7 @@ func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobResult.ProtoReflect.Descriptor instead.
 func (*BackupJobResult) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *BackupJobResult) GetError() string {
@@ -4216,7 +4349,7 @@ type AccessRepositoryRequest struct {
 
 func (x *AccessRepositoryRequest) Reset() {
 	*x = AccessRepositoryRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[78]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4228,7 +4361,7 @@ func (x *AccessRepositoryRequest) String() string {
 func (*AccessRepositoryRequest) ProtoMessage() {}
 
 func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[78]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4241,7 +4374,7 @@ func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryRequest.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *AccessRepositoryRequest) GetTarget() string {
@@ -4302,7 +4435,7 @@ type AccessRepositoryResponse struct {
 
 func (x *AccessRepositoryResponse) Reset() {
 	*x = AccessRepositoryResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[79]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4314,7 +4447,7 @@ func (x *AccessRepositoryResponse) String() string {
 func (*AccessRepositoryResponse) ProtoMessage() {}
 
 func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[79]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4327,7 +4460,7 @@ func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryResponse.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *AccessRepositoryResponse) GetStatus() int32 {
@@ -4574,7 +4707,17 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"used_bytes\x18\a \x01(\x03R\tusedBytes\x12 \n" +
 	"\vconsistency\x18\b \x01(\tR\vconsistency\x12!\n" +
-	"\fpaused_nanos\x18\t \x01(\x03R\vpausedNanos\"\xa1\x01\n" +
+	"\fpaused_nanos\x18\t \x01(\x03R\vpausedNanos\"\x13\n" +
+	"\x11ListCopiesRequest\"\xda\x01\n" +
+	"\x12ListCopiesResponse\x12\x12\n" +
+	"\x04form\x18\x01 \x01(\tR\x04form\x12\x16\n" +
+	"\x06handle\x18\x02 \x01(\tR\x06handle\x12\x14\n" +
+	"\x05stamp\x18\x03 \x01(\tR\x05stamp\x12\x16\n" +
+	"\x06suffix\x18\x04 \x01(\tR\x06suffix\x12$\n" +
+	"\x0etime_unix_nano\x18\x05 \x01(\x03R\ftimeUnixNano\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\x06 \x01(\x03R\tusedBytes\x12%\n" +
+	"\x0ecapacity_bytes\x18\a \x01(\x03R\rcapacityBytes\"\xa1\x01\n" +
 	"\x13TakeSnapshotRequest\x12\x16\n" +
 	"\x06handle\x18\x01 \x01(\tR\x06handle\x12,\n" +
 	"\x06volume\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\x06volume\x12\x1f\n" +
@@ -4642,7 +4785,7 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\fcontent_type\x18\x02 \x01(\tR\vcontentType\x12%\n" +
 	"\x0econtent_length\x18\x03 \x01(\tR\rcontentLength\x12#\n" +
 	"\rcontent_range\x18\x04 \x01(\tR\fcontentRange\x12\x12\n" +
-	"\x04data\x18\x05 \x01(\fR\x04data2\xe2\x1b\n" +
+	"\x04data\x18\x05 \x01(\fR\x04data2\xc1\x1c\n" +
 	"\x04Node\x12S\n" +
 	"\x04Logs\x12#.wherry.internal.v1.NodeLogsRequest\x1a$.wherry.internal.v1.NodeLogsResponse0\x01\x12l\n" +
 	"\rListEndedPods\x12,.wherry.internal.v1.NodeListEndedPodsRequest\x1a-.wherry.internal.v1.NodeListEndedPodsResponse\x12b\n" +
@@ -4680,7 +4823,9 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\vExportFiles\x12&.wherry.internal.v1.ExportFilesRequest\x1a'.wherry.internal.v1.ExportFilesResponse0\x01\x12a\n" +
 	"\fTakeSnapshot\x12'.wherry.internal.v1.TakeSnapshotRequest\x1a(.wherry.internal.v1.TakeSnapshotResponse\x12g\n" +
 	"\x0eDeleteSnapshot\x12).wherry.internal.v1.DeleteSnapshotRequest\x1a*.wherry.internal.v1.DeleteSnapshotResponse\x12f\n" +
-	"\rListSnapshots\x12(.wherry.internal.v1.ListSnapshotsRequest\x1a).wherry.internal.v1.ListSnapshotsResponse0\x01\x12a\n" +
+	"\rListSnapshots\x12(.wherry.internal.v1.ListSnapshotsRequest\x1a).wherry.internal.v1.ListSnapshotsResponse0\x01\x12]\n" +
+	"\n" +
+	"ListCopies\x12%.wherry.internal.v1.ListCopiesRequest\x1a&.wherry.internal.v1.ListCopiesResponse0\x01\x12a\n" +
 	"\fRevertVolume\x12'.wherry.internal.v1.RevertVolumeRequest\x1a(.wherry.internal.v1.RevertVolumeResponse\x12a\n" +
 	"\fRunBackupJob\x12'.wherry.internal.v1.RunBackupJobRequest\x1a(.wherry.internal.v1.RunBackupJobResponse\x12q\n" +
 	"\x10AccessRepository\x12+.wherry.internal.v1.AccessRepositoryRequest\x1a,.wherry.internal.v1.AccessRepositoryResponse(\x010\x012\x84\x01\n" +
@@ -4699,7 +4844,7 @@ func file_wherry_internal_v1_node_proto_rawDescGZIP() []byte {
 	return file_wherry_internal_v1_node_proto_rawDescData
 }
 
-var file_wherry_internal_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
+var file_wherry_internal_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 82)
 var file_wherry_internal_v1_node_proto_goTypes = []any{
 	(*NodeLogsRequest)(nil),                 // 0: wherry.internal.v1.NodeLogsRequest
 	(*NodeLogsResponse)(nil),                // 1: wherry.internal.v1.NodeLogsResponse
@@ -4767,73 +4912,75 @@ var file_wherry_internal_v1_node_proto_goTypes = []any{
 	(*ExportFilesRequest)(nil),              // 63: wherry.internal.v1.ExportFilesRequest
 	(*ExportFilesResponse)(nil),             // 64: wherry.internal.v1.ExportFilesResponse
 	(*NodeSnapshot)(nil),                    // 65: wherry.internal.v1.NodeSnapshot
-	(*TakeSnapshotRequest)(nil),             // 66: wherry.internal.v1.TakeSnapshotRequest
-	(*TakeSnapshotResponse)(nil),            // 67: wherry.internal.v1.TakeSnapshotResponse
-	(*DeleteSnapshotRequest)(nil),           // 68: wherry.internal.v1.DeleteSnapshotRequest
-	(*DeleteSnapshotResponse)(nil),          // 69: wherry.internal.v1.DeleteSnapshotResponse
-	(*ListSnapshotsRequest)(nil),            // 70: wherry.internal.v1.ListSnapshotsRequest
-	(*ListSnapshotsResponse)(nil),           // 71: wherry.internal.v1.ListSnapshotsResponse
-	(*RevertVolumeRequest)(nil),             // 72: wherry.internal.v1.RevertVolumeRequest
-	(*RevertVolumeResponse)(nil),            // 73: wherry.internal.v1.RevertVolumeResponse
-	(*RunBackupJobRequest)(nil),             // 74: wherry.internal.v1.RunBackupJobRequest
-	(*BackupJobVolume)(nil),                 // 75: wherry.internal.v1.BackupJobVolume
-	(*RunBackupJobResponse)(nil),            // 76: wherry.internal.v1.RunBackupJobResponse
-	(*BackupJobResult)(nil),                 // 77: wherry.internal.v1.BackupJobResult
-	(*AccessRepositoryRequest)(nil),         // 78: wherry.internal.v1.AccessRepositoryRequest
-	(*AccessRepositoryResponse)(nil),        // 79: wherry.internal.v1.AccessRepositoryResponse
-	(*wherryv1.LogsRequest)(nil),            // 80: wherry.v1.LogsRequest
-	(*wherryv1.ListEndedPodsRequest)(nil),   // 81: wherry.v1.ListEndedPodsRequest
-	(*wherryv1.EndedPod)(nil),               // 82: wherry.v1.EndedPod
-	(*wherryv1.ExecRequest)(nil),            // 83: wherry.v1.ExecRequest
-	(*wherryv1.ExecResponse)(nil),           // 84: wherry.v1.ExecResponse
-	(*wherryv1.GetUsageRequest)(nil),        // 85: wherry.v1.GetUsageRequest
-	(*wherryv1.GetUsageResponse)(nil),       // 86: wherry.v1.GetUsageResponse
-	(wherryv1.Daemon)(0),                    // 87: wherry.v1.Daemon
-	(*wherryv1.DiagnoseDaemonResponse)(nil), // 88: wherry.v1.DiagnoseDaemonResponse
-	(*wherryv1.NodeImage)(nil),              // 89: wherry.v1.NodeImage
-	(wherryv1.ImagePull)(0),                 // 90: wherry.v1.ImagePull
-	(*wherryv1.ImageDetails)(nil),           // 91: wherry.v1.ImageDetails
-	(*wherryv1.VerifiedImage)(nil),          // 92: wherry.v1.VerifiedImage
-	(*wherryv1.ArchivedImage)(nil),          // 93: wherry.v1.ArchivedImage
-	(*anypb.Any)(nil),                       // 94: google.protobuf.Any
+	(*ListCopiesRequest)(nil),               // 66: wherry.internal.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),              // 67: wherry.internal.v1.ListCopiesResponse
+	(*TakeSnapshotRequest)(nil),             // 68: wherry.internal.v1.TakeSnapshotRequest
+	(*TakeSnapshotResponse)(nil),            // 69: wherry.internal.v1.TakeSnapshotResponse
+	(*DeleteSnapshotRequest)(nil),           // 70: wherry.internal.v1.DeleteSnapshotRequest
+	(*DeleteSnapshotResponse)(nil),          // 71: wherry.internal.v1.DeleteSnapshotResponse
+	(*ListSnapshotsRequest)(nil),            // 72: wherry.internal.v1.ListSnapshotsRequest
+	(*ListSnapshotsResponse)(nil),           // 73: wherry.internal.v1.ListSnapshotsResponse
+	(*RevertVolumeRequest)(nil),             // 74: wherry.internal.v1.RevertVolumeRequest
+	(*RevertVolumeResponse)(nil),            // 75: wherry.internal.v1.RevertVolumeResponse
+	(*RunBackupJobRequest)(nil),             // 76: wherry.internal.v1.RunBackupJobRequest
+	(*BackupJobVolume)(nil),                 // 77: wherry.internal.v1.BackupJobVolume
+	(*RunBackupJobResponse)(nil),            // 78: wherry.internal.v1.RunBackupJobResponse
+	(*BackupJobResult)(nil),                 // 79: wherry.internal.v1.BackupJobResult
+	(*AccessRepositoryRequest)(nil),         // 80: wherry.internal.v1.AccessRepositoryRequest
+	(*AccessRepositoryResponse)(nil),        // 81: wherry.internal.v1.AccessRepositoryResponse
+	(*wherryv1.LogsRequest)(nil),            // 82: wherry.v1.LogsRequest
+	(*wherryv1.ListEndedPodsRequest)(nil),   // 83: wherry.v1.ListEndedPodsRequest
+	(*wherryv1.EndedPod)(nil),               // 84: wherry.v1.EndedPod
+	(*wherryv1.ExecRequest)(nil),            // 85: wherry.v1.ExecRequest
+	(*wherryv1.ExecResponse)(nil),           // 86: wherry.v1.ExecResponse
+	(*wherryv1.GetUsageRequest)(nil),        // 87: wherry.v1.GetUsageRequest
+	(*wherryv1.GetUsageResponse)(nil),       // 88: wherry.v1.GetUsageResponse
+	(wherryv1.Daemon)(0),                    // 89: wherry.v1.Daemon
+	(*wherryv1.DiagnoseDaemonResponse)(nil), // 90: wherry.v1.DiagnoseDaemonResponse
+	(*wherryv1.NodeImage)(nil),              // 91: wherry.v1.NodeImage
+	(wherryv1.ImagePull)(0),                 // 92: wherry.v1.ImagePull
+	(*wherryv1.ImageDetails)(nil),           // 93: wherry.v1.ImageDetails
+	(*wherryv1.VerifiedImage)(nil),          // 94: wherry.v1.VerifiedImage
+	(*wherryv1.ArchivedImage)(nil),          // 95: wherry.v1.ArchivedImage
+	(*anypb.Any)(nil),                       // 96: google.protobuf.Any
 }
 var file_wherry_internal_v1_node_proto_depIdxs = []int32{
-	80, // 0: wherry.internal.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
-	81, // 1: wherry.internal.v1.NodeListEndedPodsRequest.request:type_name -> wherry.v1.ListEndedPodsRequest
-	82, // 2: wherry.internal.v1.NodeListEndedPodsResponse.pods:type_name -> wherry.v1.EndedPod
-	80, // 3: wherry.internal.v1.NodeEndedLogsRequest.request:type_name -> wherry.v1.LogsRequest
-	83, // 4: wherry.internal.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
-	84, // 5: wherry.internal.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
+	82, // 0: wherry.internal.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	83, // 1: wherry.internal.v1.NodeListEndedPodsRequest.request:type_name -> wherry.v1.ListEndedPodsRequest
+	84, // 2: wherry.internal.v1.NodeListEndedPodsResponse.pods:type_name -> wherry.v1.EndedPod
+	82, // 3: wherry.internal.v1.NodeEndedLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	85, // 4: wherry.internal.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
+	86, // 5: wherry.internal.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
 	9,  // 6: wherry.internal.v1.DialRequest.start:type_name -> wherry.internal.v1.DialStart
 	13, // 7: wherry.internal.v1.UsageResponse.node:type_name -> wherry.internal.v1.Usage
 	14, // 8: wherry.internal.v1.UsageResponse.pods:type_name -> wherry.internal.v1.PodUsage
 	15, // 9: wherry.internal.v1.PodUsage.containers:type_name -> wherry.internal.v1.ContainerUsage
 	13, // 10: wherry.internal.v1.ContainerUsage.usage:type_name -> wherry.internal.v1.Usage
-	85, // 11: wherry.internal.v1.HistoryRequest.request:type_name -> wherry.v1.GetUsageRequest
-	86, // 12: wherry.internal.v1.HistoryResponse.response:type_name -> wherry.v1.GetUsageResponse
-	87, // 13: wherry.internal.v1.NodeDiagnoseRequest.daemon:type_name -> wherry.v1.Daemon
-	88, // 14: wherry.internal.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseDaemonResponse
-	89, // 15: wherry.internal.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
-	89, // 16: wherry.internal.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
-	90, // 17: wherry.internal.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
-	91, // 18: wherry.internal.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
+	87, // 11: wherry.internal.v1.HistoryRequest.request:type_name -> wherry.v1.GetUsageRequest
+	88, // 12: wherry.internal.v1.HistoryResponse.response:type_name -> wherry.v1.GetUsageResponse
+	89, // 13: wherry.internal.v1.NodeDiagnoseRequest.daemon:type_name -> wherry.v1.Daemon
+	90, // 14: wherry.internal.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseDaemonResponse
+	91, // 15: wherry.internal.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
+	91, // 16: wherry.internal.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
+	92, // 17: wherry.internal.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
+	93, // 18: wherry.internal.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
 	30, // 19: wherry.internal.v1.ResolveTagResponse.failure:type_name -> wherry.internal.v1.RegistryFailure
 	30, // 20: wherry.internal.v1.FindNewerTagsResponse.failure:type_name -> wherry.internal.v1.RegistryFailure
-	89, // 21: wherry.internal.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
-	92, // 22: wherry.internal.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
-	93, // 23: wherry.internal.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
-	93, // 24: wherry.internal.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
-	89, // 25: wherry.internal.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
-	94, // 26: wherry.internal.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
-	94, // 27: wherry.internal.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
-	94, // 28: wherry.internal.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
-	94, // 29: wherry.internal.v1.TakeSnapshotRequest.volume:type_name -> google.protobuf.Any
+	91, // 21: wherry.internal.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
+	94, // 22: wherry.internal.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
+	95, // 23: wherry.internal.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
+	95, // 24: wherry.internal.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
+	91, // 25: wherry.internal.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
+	96, // 26: wherry.internal.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
+	96, // 27: wherry.internal.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
+	96, // 28: wherry.internal.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
+	96, // 29: wherry.internal.v1.TakeSnapshotRequest.volume:type_name -> google.protobuf.Any
 	65, // 30: wherry.internal.v1.TakeSnapshotResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
 	65, // 31: wherry.internal.v1.ListSnapshotsResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
-	94, // 32: wherry.internal.v1.RevertVolumeRequest.volume:type_name -> google.protobuf.Any
-	75, // 33: wherry.internal.v1.RunBackupJobRequest.volumes:type_name -> wherry.internal.v1.BackupJobVolume
-	94, // 34: wherry.internal.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
-	77, // 35: wherry.internal.v1.RunBackupJobResponse.results:type_name -> wherry.internal.v1.BackupJobResult
+	96, // 32: wherry.internal.v1.RevertVolumeRequest.volume:type_name -> google.protobuf.Any
+	77, // 33: wherry.internal.v1.RunBackupJobRequest.volumes:type_name -> wherry.internal.v1.BackupJobVolume
+	96, // 34: wherry.internal.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
+	79, // 35: wherry.internal.v1.RunBackupJobResponse.results:type_name -> wherry.internal.v1.BackupJobResult
 	0,  // 36: wherry.internal.v1.Node.Logs:input_type -> wherry.internal.v1.NodeLogsRequest
 	2,  // 37: wherry.internal.v1.Node.ListEndedPods:input_type -> wherry.internal.v1.NodeListEndedPodsRequest
 	4,  // 38: wherry.internal.v1.Node.EndedLogs:input_type -> wherry.internal.v1.NodeEndedLogsRequest
@@ -4864,52 +5011,54 @@ var file_wherry_internal_v1_node_proto_depIdxs = []int32{
 	59, // 63: wherry.internal.v1.Node.PurgeVolume:input_type -> wherry.internal.v1.PurgeVolumeRequest
 	61, // 64: wherry.internal.v1.Node.ImportFiles:input_type -> wherry.internal.v1.ImportFilesRequest
 	63, // 65: wherry.internal.v1.Node.ExportFiles:input_type -> wherry.internal.v1.ExportFilesRequest
-	66, // 66: wherry.internal.v1.Node.TakeSnapshot:input_type -> wherry.internal.v1.TakeSnapshotRequest
-	68, // 67: wherry.internal.v1.Node.DeleteSnapshot:input_type -> wherry.internal.v1.DeleteSnapshotRequest
-	70, // 68: wherry.internal.v1.Node.ListSnapshots:input_type -> wherry.internal.v1.ListSnapshotsRequest
-	72, // 69: wherry.internal.v1.Node.RevertVolume:input_type -> wherry.internal.v1.RevertVolumeRequest
-	74, // 70: wherry.internal.v1.Node.RunBackupJob:input_type -> wherry.internal.v1.RunBackupJobRequest
-	78, // 71: wherry.internal.v1.Node.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
-	78, // 72: wherry.internal.v1.JobRepositories.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
-	1,  // 73: wherry.internal.v1.Node.Logs:output_type -> wherry.internal.v1.NodeLogsResponse
-	3,  // 74: wherry.internal.v1.Node.ListEndedPods:output_type -> wherry.internal.v1.NodeListEndedPodsResponse
-	5,  // 75: wherry.internal.v1.Node.EndedLogs:output_type -> wherry.internal.v1.NodeEndedLogsResponse
-	7,  // 76: wherry.internal.v1.Node.Exec:output_type -> wherry.internal.v1.NodeExecResponse
-	10, // 77: wherry.internal.v1.Node.Dial:output_type -> wherry.internal.v1.DialResponse
-	12, // 78: wherry.internal.v1.Node.Usage:output_type -> wherry.internal.v1.UsageResponse
-	17, // 79: wherry.internal.v1.Node.History:output_type -> wherry.internal.v1.HistoryResponse
-	19, // 80: wherry.internal.v1.Node.Diagnose:output_type -> wherry.internal.v1.NodeDiagnoseResponse
-	21, // 81: wherry.internal.v1.Node.ListImages:output_type -> wherry.internal.v1.NodeListImagesResponse
-	23, // 82: wherry.internal.v1.Node.PullImage:output_type -> wherry.internal.v1.NodePullImageResponse
-	25, // 83: wherry.internal.v1.Node.InspectImage:output_type -> wherry.internal.v1.NodeInspectImageResponse
-	27, // 84: wherry.internal.v1.Node.ResolveTag:output_type -> wherry.internal.v1.ResolveTagResponse
-	29, // 85: wherry.internal.v1.Node.FindNewerTags:output_type -> wherry.internal.v1.FindNewerTagsResponse
-	32, // 86: wherry.internal.v1.Node.RemoveImage:output_type -> wherry.internal.v1.NodeRemoveImageResponse
-	34, // 87: wherry.internal.v1.Node.PruneImages:output_type -> wherry.internal.v1.NodePruneImagesResponse
-	36, // 88: wherry.internal.v1.Node.VerifyImages:output_type -> wherry.internal.v1.NodeVerifyImagesResponse
-	38, // 89: wherry.internal.v1.Node.ExportImage:output_type -> wherry.internal.v1.NodeExportImageResponse
-	40, // 90: wherry.internal.v1.Node.HasImage:output_type -> wherry.internal.v1.HasImageResponse
-	42, // 91: wherry.internal.v1.Node.ReadBlob:output_type -> wherry.internal.v1.ReadBlobResponse
-	44, // 92: wherry.internal.v1.Node.MissingLayers:output_type -> wherry.internal.v1.MissingLayersResponse
-	46, // 93: wherry.internal.v1.Node.StageImage:output_type -> wherry.internal.v1.StageImageResponse
-	48, // 94: wherry.internal.v1.Node.FetchImports:output_type -> wherry.internal.v1.FetchImportsResponse
-	50, // 95: wherry.internal.v1.Node.ReadVolume:output_type -> wherry.internal.v1.ReadVolumeResponse
-	52, // 96: wherry.internal.v1.Node.WriteVolume:output_type -> wherry.internal.v1.WriteVolumeResponse
-	54, // 97: wherry.internal.v1.Node.DiscardVolume:output_type -> wherry.internal.v1.DiscardVolumeResponse
-	56, // 98: wherry.internal.v1.Node.ListDeletedVolumes:output_type -> wherry.internal.v1.ListDeletedVolumesResponse
-	58, // 99: wherry.internal.v1.Node.UndeleteVolume:output_type -> wherry.internal.v1.UndeleteVolumeResponse
-	60, // 100: wherry.internal.v1.Node.PurgeVolume:output_type -> wherry.internal.v1.PurgeVolumeResponse
-	62, // 101: wherry.internal.v1.Node.ImportFiles:output_type -> wherry.internal.v1.ImportFilesResponse
-	64, // 102: wherry.internal.v1.Node.ExportFiles:output_type -> wherry.internal.v1.ExportFilesResponse
-	67, // 103: wherry.internal.v1.Node.TakeSnapshot:output_type -> wherry.internal.v1.TakeSnapshotResponse
-	69, // 104: wherry.internal.v1.Node.DeleteSnapshot:output_type -> wherry.internal.v1.DeleteSnapshotResponse
-	71, // 105: wherry.internal.v1.Node.ListSnapshots:output_type -> wherry.internal.v1.ListSnapshotsResponse
-	73, // 106: wherry.internal.v1.Node.RevertVolume:output_type -> wherry.internal.v1.RevertVolumeResponse
-	76, // 107: wherry.internal.v1.Node.RunBackupJob:output_type -> wherry.internal.v1.RunBackupJobResponse
-	79, // 108: wherry.internal.v1.Node.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
-	79, // 109: wherry.internal.v1.JobRepositories.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
-	73, // [73:110] is the sub-list for method output_type
-	36, // [36:73] is the sub-list for method input_type
+	68, // 66: wherry.internal.v1.Node.TakeSnapshot:input_type -> wherry.internal.v1.TakeSnapshotRequest
+	70, // 67: wherry.internal.v1.Node.DeleteSnapshot:input_type -> wherry.internal.v1.DeleteSnapshotRequest
+	72, // 68: wherry.internal.v1.Node.ListSnapshots:input_type -> wherry.internal.v1.ListSnapshotsRequest
+	66, // 69: wherry.internal.v1.Node.ListCopies:input_type -> wherry.internal.v1.ListCopiesRequest
+	74, // 70: wherry.internal.v1.Node.RevertVolume:input_type -> wherry.internal.v1.RevertVolumeRequest
+	76, // 71: wherry.internal.v1.Node.RunBackupJob:input_type -> wherry.internal.v1.RunBackupJobRequest
+	80, // 72: wherry.internal.v1.Node.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
+	80, // 73: wherry.internal.v1.JobRepositories.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
+	1,  // 74: wherry.internal.v1.Node.Logs:output_type -> wherry.internal.v1.NodeLogsResponse
+	3,  // 75: wherry.internal.v1.Node.ListEndedPods:output_type -> wherry.internal.v1.NodeListEndedPodsResponse
+	5,  // 76: wherry.internal.v1.Node.EndedLogs:output_type -> wherry.internal.v1.NodeEndedLogsResponse
+	7,  // 77: wherry.internal.v1.Node.Exec:output_type -> wherry.internal.v1.NodeExecResponse
+	10, // 78: wherry.internal.v1.Node.Dial:output_type -> wherry.internal.v1.DialResponse
+	12, // 79: wherry.internal.v1.Node.Usage:output_type -> wherry.internal.v1.UsageResponse
+	17, // 80: wherry.internal.v1.Node.History:output_type -> wherry.internal.v1.HistoryResponse
+	19, // 81: wherry.internal.v1.Node.Diagnose:output_type -> wherry.internal.v1.NodeDiagnoseResponse
+	21, // 82: wherry.internal.v1.Node.ListImages:output_type -> wherry.internal.v1.NodeListImagesResponse
+	23, // 83: wherry.internal.v1.Node.PullImage:output_type -> wherry.internal.v1.NodePullImageResponse
+	25, // 84: wherry.internal.v1.Node.InspectImage:output_type -> wherry.internal.v1.NodeInspectImageResponse
+	27, // 85: wherry.internal.v1.Node.ResolveTag:output_type -> wherry.internal.v1.ResolveTagResponse
+	29, // 86: wherry.internal.v1.Node.FindNewerTags:output_type -> wherry.internal.v1.FindNewerTagsResponse
+	32, // 87: wherry.internal.v1.Node.RemoveImage:output_type -> wherry.internal.v1.NodeRemoveImageResponse
+	34, // 88: wherry.internal.v1.Node.PruneImages:output_type -> wherry.internal.v1.NodePruneImagesResponse
+	36, // 89: wherry.internal.v1.Node.VerifyImages:output_type -> wherry.internal.v1.NodeVerifyImagesResponse
+	38, // 90: wherry.internal.v1.Node.ExportImage:output_type -> wherry.internal.v1.NodeExportImageResponse
+	40, // 91: wherry.internal.v1.Node.HasImage:output_type -> wherry.internal.v1.HasImageResponse
+	42, // 92: wherry.internal.v1.Node.ReadBlob:output_type -> wherry.internal.v1.ReadBlobResponse
+	44, // 93: wherry.internal.v1.Node.MissingLayers:output_type -> wherry.internal.v1.MissingLayersResponse
+	46, // 94: wherry.internal.v1.Node.StageImage:output_type -> wherry.internal.v1.StageImageResponse
+	48, // 95: wherry.internal.v1.Node.FetchImports:output_type -> wherry.internal.v1.FetchImportsResponse
+	50, // 96: wherry.internal.v1.Node.ReadVolume:output_type -> wherry.internal.v1.ReadVolumeResponse
+	52, // 97: wherry.internal.v1.Node.WriteVolume:output_type -> wherry.internal.v1.WriteVolumeResponse
+	54, // 98: wherry.internal.v1.Node.DiscardVolume:output_type -> wherry.internal.v1.DiscardVolumeResponse
+	56, // 99: wherry.internal.v1.Node.ListDeletedVolumes:output_type -> wherry.internal.v1.ListDeletedVolumesResponse
+	58, // 100: wherry.internal.v1.Node.UndeleteVolume:output_type -> wherry.internal.v1.UndeleteVolumeResponse
+	60, // 101: wherry.internal.v1.Node.PurgeVolume:output_type -> wherry.internal.v1.PurgeVolumeResponse
+	62, // 102: wherry.internal.v1.Node.ImportFiles:output_type -> wherry.internal.v1.ImportFilesResponse
+	64, // 103: wherry.internal.v1.Node.ExportFiles:output_type -> wherry.internal.v1.ExportFilesResponse
+	69, // 104: wherry.internal.v1.Node.TakeSnapshot:output_type -> wherry.internal.v1.TakeSnapshotResponse
+	71, // 105: wherry.internal.v1.Node.DeleteSnapshot:output_type -> wherry.internal.v1.DeleteSnapshotResponse
+	73, // 106: wherry.internal.v1.Node.ListSnapshots:output_type -> wherry.internal.v1.ListSnapshotsResponse
+	67, // 107: wherry.internal.v1.Node.ListCopies:output_type -> wherry.internal.v1.ListCopiesResponse
+	75, // 108: wherry.internal.v1.Node.RevertVolume:output_type -> wherry.internal.v1.RevertVolumeResponse
+	78, // 109: wherry.internal.v1.Node.RunBackupJob:output_type -> wherry.internal.v1.RunBackupJobResponse
+	81, // 110: wherry.internal.v1.Node.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
+	81, // 111: wherry.internal.v1.JobRepositories.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
+	74, // [74:112] is the sub-list for method output_type
+	36, // [36:74] is the sub-list for method input_type
 	36, // [36:36] is the sub-list for extension type_name
 	36, // [36:36] is the sub-list for extension extendee
 	0,  // [0:36] is the sub-list for field type_name
@@ -4926,7 +5075,7 @@ func file_wherry_internal_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_internal_v1_node_proto_rawDesc), len(file_wherry_internal_v1_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   80,
+			NumMessages:   82,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

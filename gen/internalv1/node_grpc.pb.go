@@ -52,6 +52,7 @@ const (
 	Node_TakeSnapshot_FullMethodName       = "/wherry.internal.v1.Node/TakeSnapshot"
 	Node_DeleteSnapshot_FullMethodName     = "/wherry.internal.v1.Node/DeleteSnapshot"
 	Node_ListSnapshots_FullMethodName      = "/wherry.internal.v1.Node/ListSnapshots"
+	Node_ListCopies_FullMethodName         = "/wherry.internal.v1.Node/ListCopies"
 	Node_RevertVolume_FullMethodName       = "/wherry.internal.v1.Node/RevertVolume"
 	Node_RunBackupJob_FullMethodName       = "/wherry.internal.v1.Node/RunBackupJob"
 	Node_AccessRepository_FullMethodName   = "/wherry.internal.v1.Node/AccessRepository"
@@ -133,6 +134,9 @@ type NodeClient interface {
 	DeleteSnapshot(ctx context.Context, in *DeleteSnapshotRequest, opts ...grpc.CallOption) (*DeleteSnapshotResponse, error)
 	// ListSnapshots streams the node's complete snapshots.
 	ListSnapshots(ctx context.Context, in *ListSnapshotsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListSnapshotsResponse], error)
+	// ListCopies streams all volumes and snapshots on the node's disk with their stamps, also
+	// those in the trash, whatever the node's assignment says.
+	ListCopies(ctx context.Context, in *ListCopiesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListCopiesResponse], error)
 	// RevertVolume gives a volume that no pod uses the data of a snapshot, and moves the
 	// former data to the trash.
 	RevertVolume(ctx context.Context, in *RevertVolumeRequest, opts ...grpc.CallOption) (*RevertVolumeResponse, error)
@@ -579,6 +583,25 @@ func (c *nodeClient) ListSnapshots(ctx context.Context, in *ListSnapshotsRequest
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Node_ListSnapshotsClient = grpc.ServerStreamingClient[ListSnapshotsResponse]
 
+func (c *nodeClient) ListCopies(ctx context.Context, in *ListCopiesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListCopiesResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[14], Node_ListCopies_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ListCopiesRequest, ListCopiesResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Node_ListCopiesClient = grpc.ServerStreamingClient[ListCopiesResponse]
+
 func (c *nodeClient) RevertVolume(ctx context.Context, in *RevertVolumeRequest, opts ...grpc.CallOption) (*RevertVolumeResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RevertVolumeResponse)
@@ -601,7 +624,7 @@ func (c *nodeClient) RunBackupJob(ctx context.Context, in *RunBackupJobRequest, 
 
 func (c *nodeClient) AccessRepository(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AccessRepositoryRequest, AccessRepositoryResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[14], Node_AccessRepository_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[15], Node_AccessRepository_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -688,6 +711,9 @@ type NodeServer interface {
 	DeleteSnapshot(context.Context, *DeleteSnapshotRequest) (*DeleteSnapshotResponse, error)
 	// ListSnapshots streams the node's complete snapshots.
 	ListSnapshots(*ListSnapshotsRequest, grpc.ServerStreamingServer[ListSnapshotsResponse]) error
+	// ListCopies streams all volumes and snapshots on the node's disk with their stamps, also
+	// those in the trash, whatever the node's assignment says.
+	ListCopies(*ListCopiesRequest, grpc.ServerStreamingServer[ListCopiesResponse]) error
 	// RevertVolume gives a volume that no pod uses the data of a snapshot, and moves the
 	// former data to the trash.
 	RevertVolume(context.Context, *RevertVolumeRequest) (*RevertVolumeResponse, error)
@@ -806,6 +832,9 @@ func (UnimplementedNodeServer) DeleteSnapshot(context.Context, *DeleteSnapshotRe
 }
 func (UnimplementedNodeServer) ListSnapshots(*ListSnapshotsRequest, grpc.ServerStreamingServer[ListSnapshotsResponse]) error {
 	return status.Error(codes.Unimplemented, "method ListSnapshots not implemented")
+}
+func (UnimplementedNodeServer) ListCopies(*ListCopiesRequest, grpc.ServerStreamingServer[ListCopiesResponse]) error {
+	return status.Error(codes.Unimplemented, "method ListCopies not implemented")
 }
 func (UnimplementedNodeServer) RevertVolume(context.Context, *RevertVolumeRequest) (*RevertVolumeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RevertVolume not implemented")
@@ -1313,6 +1342,17 @@ func _Node_ListSnapshots_Handler(srv interface{}, stream grpc.ServerStream) erro
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Node_ListSnapshotsServer = grpc.ServerStreamingServer[ListSnapshotsResponse]
 
+func _Node_ListCopies_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ListCopiesRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(NodeServer).ListCopies(m, &grpc.GenericServerStream[ListCopiesRequest, ListCopiesResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Node_ListCopiesServer = grpc.ServerStreamingServer[ListCopiesResponse]
+
 func _Node_RevertVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RevertVolumeRequest)
 	if err := dec(in); err != nil {
@@ -1520,6 +1560,11 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "ListSnapshots",
 			Handler:       _Node_ListSnapshots_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "ListCopies",
+			Handler:       _Node_ListCopies_Handler,
 			ServerStreams: true,
 		},
 		{

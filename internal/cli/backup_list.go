@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -21,21 +20,24 @@ import (
 
 func (b *backups) list() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:               "list [CLAIM…]",
-		Aliases:           []string{"ls"},
-		Short:             "List the backups",
-		ValidArgsFunction: b.complete(claimsResource),
+		Use:       "list [cluster]",
+		Aliases:   []string{"ls"},
+		Short:     "List the backups",
+		ValidArgs: []string{stateSeries},
 		Long: "List the last backup and drill of the cluster's state and of each claim, " +
 			"what has failed, and the bind mounts of Compose projects, which are not backed up. " +
-			"With the name of a claim, or with `cluster` for the state, list its generations.",
+			"With `cluster`, list the backups of the state. `wherry history` lists those of claims.",
 		RunE: b.connected(b.printList),
 	}
 	cmd.Flags().BoolP("all-namespaces", "A", true, "list all namespaces, unless -n names one")
 	return cmd
 }
 
-// printList prints the series, or the generations of the named series.
+// printList prints the series, or the generations of the state.
 func (b *backups) printList(ctx context.Context, names []string) error {
+	if i := slices.IndexFunc(names, func(name string) bool { return name != stateSeries }); i >= 0 {
+		return fmt.Errorf("the backups of a claim are among its restore points: run `wherry -n %s history pvc/%s`", b.v.namespace, names[i])
+	}
 	if len(names) == 0 { // also if there are no backups to list
 		defer b.warnOfBindMounts(ctx)
 	}
@@ -47,7 +49,7 @@ func (b *backups) printList(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		printSeries(w, list.GetSeries())
 	} else {
-		printGenerations(w, list.GetSeries())
+		printStates(w, list.GetSeries())
 	}
 	if err := w.Flush(); err != nil {
 		return err
@@ -94,17 +96,17 @@ func seriesStatus(s *wherryv1.BackupSeries, now time.Time) string {
 	}
 }
 
-// printGenerations prints the generations of all series, the oldest first.
-func printGenerations(w io.Writer, list []*wherryv1.BackupSeries) {
-	var rows []string
+// printStates prints the backups of the state, the oldest first.
+func printStates(w io.Writer, list []*wherryv1.BackupSeries) {
+	printRow(w, "TIME", "ID", "SIZE")
 	for _, s := range list {
+		if s.GetClaim() != "" { // a claim may be named like the state
+			continue
+		}
 		for _, g := range s.GetGenerations() {
-			rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%v\t%s\n",
-				localTime(g.GetCreateTime()), g.GetId(), size(g.GetSizeBytes()), g.GetConsistent(), s.GetName()))
+			printRow(w, localTime(g.GetCreateTime()), g.GetId(), size(g.GetSizeBytes()))
 		}
 	}
-	slices.Sort(rows)
-	fmt.Fprint(w, "TIME\tID\tSIZE\tCONSISTENT\tSERIES\n", strings.Join(rows, ""))
 }
 
 func localTime(t *timestamppb.Timestamp) string { return t.AsTime().Local().Format(time.DateTime) }

@@ -228,7 +228,7 @@ func (r *restorer) errNoPoint(c *recoveryPoints) error {
 	if r.prefers == fromTrash {
 		return transfers.NotListed("data of a deleted claim "+r.volumes.namespace+"/"+c.claim, c.unlisted)
 	}
-	return errors.New("there is no such backup: `wherry backup list CLAIM` shows the backups")
+	return errors.New("there is no such backup: `wherry history pvc/CLAIM` shows the backups")
 }
 
 // listPoints finds and prints the recovery points of a claim. If findNewest is set, it asks the repository for the

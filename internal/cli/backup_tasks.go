@@ -70,7 +70,7 @@ func (b *backups) forget() *cobra.Command {
 		Long: "Remove the backups of the deleted claims with a name, which otherwise stay. " +
 			"They cannot be brought back.\n\n" +
 			"The backups of an existing claim are removed only by the name of their series, " +
-			"which `wherry backup list CLAIM` shows.",
+			"which `wherry history pvc/CLAIM -o wide` shows.",
 		RunE: b.connected(func(ctx context.Context, args []string) error { return b.remove(ctx, args[0]) }),
 	}
 }

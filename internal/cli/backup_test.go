@@ -164,13 +164,6 @@ func TestBackupList(t *testing.T) {
 			"Warning: /srv/mail on node n1, which service imap of project mail writes, is not backed up; to turn it into a claim, " +
 				"run in the project's directory on that node: `wherry compose -p mail up -d --copy /srv/mail`",
 		}},
-		{name: "generations of all volumes of a claim", args: []string{"data"}, want: []string{
-			"TIME ID SIZE CONSISTENT SERIES",
-			localTime(stamp("2030-01-02T12:00:00Z")) + " old 1Mi true data_1",
-			localTime(stamp("2030-02-02T12:00:00Z")) + " new 1Mi true data_2",
-			"",
-			"Repository: n1:/mnt",
-		}},
 	} {
 		var out strings.Builder
 		b := backupsIn(c.namespace, &fakeCatalog{}, &out)
@@ -185,6 +178,14 @@ func TestBackupList(t *testing.T) {
 		if diff := cmp.Diff(c.want, got); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", c.name, diff)
 		}
+	}
+}
+
+func TestBackupListLeavesClaimsToHistory(t *testing.T) {
+	var out strings.Builder
+	err := backupsIn("shop", &fakeCatalog{}, &out).printList(t.Context(), []string{"data"})
+	if want := "`wherry -n shop history pvc/data`"; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("backup list data: %v, want an error with %s", err, want)
 	}
 }
 

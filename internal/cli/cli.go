@@ -119,7 +119,7 @@ func rootCommand(c *console, version string, streams genericiooptions.IOStreams,
 	s := newSession(c, flags)
 	groups := templates.CommandGroups{{Message: "Wherry's Own Commands:", Commands: []*cobra.Command{
 		composeCommand(s), statusCommand(s), whyCommand(s), uiCommand(s), alertsCommand(s), reportCommand(s, version),
-		clusterCommand(s), userCommand(s), doctorCommand(s), backupCommand(s), volumeCommand(s),
+		clusterCommand(s), userCommand(s), doctorCommand(s), backupCommand(s), historyCommand(s), volumeCommand(s),
 		ingressCommand(s), netCommand(s), imageCommand(s), testbedCommand(c),
 	}}}
 	for _, own := range groups[0].Commands {
@@ -138,7 +138,7 @@ func rootCommand(c *console, version string, streams genericiooptions.IOStreams,
 
 // isOwn reports whether name is one of Wherry's own commands.
 func isOwn(name string) bool {
-	const names = "compose status why ui alerts report cluster user doctor backup volume ingress net image testbed"
+	const names = "compose status why ui alerts report cluster user doctor backup history volume ingress net image testbed"
 	return slices.Contains(strings.Fields(names), name)
 }
 

@@ -422,3 +422,12 @@ func TestObjectsOfRecreatedNamespace(t *testing.T) {
 		})
 	}
 }
+
+// A restored state has forgotten that the volume has moved to n2.
+func TestUndeleteReturnsAVolumeToItsDataOnAnotherNode(t *testing.T) {
+	forgotten := trashed("pvc-b", "data", 0)
+	forgotten.DeletionTimestamp = nil
+	v, api, _ := fakeVolumes(t, withData(), answers{"nodes/n2/proxy/deletedvolumes": trash(forgotten)[trashPath]})
+	wantError(t, undeleter(v, restoreFlags{}).restoreClaim(t.Context(), "data"), "")
+	api.wantWrites(t, "PUT volume: Undelete on n2, Evicting")
+}

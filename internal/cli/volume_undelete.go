@@ -99,7 +99,7 @@ func (r *restorer) adopt(ctx context.Context, volume, claim string) error {
 	if i < 0 {
 		return transfers.NotListed("a volume "+volume+" without a claim", unlisted)
 	}
-	if pv, err := v.ops().Volume(ctx, volume); err == nil && !transfers.IsReleased(pv) {
+	if pv, err := v.ops().Volume(ctx, volume); err == nil && !transfers.IsReleased(pv) && !isHeldFor(pv, v.namespace, claim) {
 		return fmt.Errorf("the name %s is in use on node %s: `wherry volume purge -n NAMESPACE %[1]s` "+
 			"moves the data of node %[3]s to the trash, where they get a name of their own",
 			volume, claims.Home(pv), all[i].Node)
@@ -109,6 +109,12 @@ func (r *restorer) adopt(ctx context.Context, volume, claim string) error {
 		return err
 	}
 	return r.carryOut(ctx, planned)
+}
+
+// isHeldFor reports whether a volume belongs to the claim with a name, and waits for a choice of its data.
+func isHeldFor(pv *corev1.PersistentVolume, namespace, claim string) bool {
+	ref := pv.Spec.ClaimRef
+	return claims.HoldOf(pv).Unsettled() && ref != nil && ref.Namespace == namespace && ref.Name == claim
 }
 
 // planUndelete checks that a claim can get the data of a deleted volume, and changes nothing.
@@ -132,6 +138,8 @@ func (r *restorer) planUndelete(ctx context.Context, from recoveryPoint, name st
 		// A cluster that was restored from a backup may still have the claim.
 		planned.Target = transfers.Target{Claim: present, Volume: pv, Node: data.Node}
 		return planned, nil
+	case err == nil && pv.Name == data.Name:
+		return planned, r.planReturn(ctx, planned, present, pv, data.Node)
 	case present == nil && apierrors.IsNotFound(err):
 	case present != nil && err == nil, present != nil && lacksVolume(err):
 		if err := r.planReplacement(ctx, planned, present, pv); err != nil {
@@ -165,6 +173,22 @@ func (r *restorer) planUndelete(ctx context.Context, from recoveryPoint, name st
 			"`wherry volume move %s NODE`", noRoom, name))
 	}
 	return planned, nil
+}
+
+// planReturn checks that a volume can continue with the data that another node has under its name, as after a move that a restored
+// state has forgotten. The data on its present node stay there, as retained data.
+func (r *restorer) planReturn(
+	ctx context.Context, planned *restoration, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, node string,
+) (err error) {
+	planned.Target = transfers.Target{Claim: claim, Volume: pv, Node: node}
+	planned.request.Evict = true
+	if planned.users, err = r.volumes.ops().Users(ctx, claim.Name); err != nil {
+		return err
+	}
+	if err := transfers.Movable(claim.Name, planned.users, r.flags.evict); err != nil {
+		return err
+	}
+	return r.checkEvictions(ctx, planned.users)
 }
 
 func hasData(pv *corev1.PersistentVolume) bool {

@@ -133,8 +133,12 @@ func Found(a *pki.Authority, s Settings, first Founder) ([]store.Change, error) 
 	if err != nil {
 		return nil, err
 	}
+	stamps, err := newStampSecret()
+	if err != nil {
+		return nil, err
+	}
 	data, err := first.Keyring.found(fresh, map[string]*ecdh.PublicKey{first.Key: pub})
-	return []store.Change{ca, set, pin, data}, err
+	return []store.Change{ca, set, pin, stamps, data}, err
 }
 
 // ReadSettings returns the cluster's settings from its state.

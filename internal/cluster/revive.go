@@ -37,6 +37,8 @@ func RevivedRevision(revision uint64, now, made time.Time) (uint64, error) {
 type rewind struct {
 	// From is the last revision of the state from which the cluster continued.
 	From uint64 `json:"from"`
+	// To is the revision at which it continued.
+	To uint64 `json:"to"`
 }
 
 // Rewound returns the revision of the cluster's latest restore, recovery or takeover, or 0 if it has had none. These may lose
@@ -50,8 +52,8 @@ func Rewound(snap *store.Snapshot) uint64 {
 
 // Alone returns the command that makes survivor the only member of a restored cluster, and the
 // names of the other members. Their keys are deleted and marked as removed, so that they have to
-// join again, and a new data key takes over. The command also leaves the mark that Rewound reads, and has the nodes
-// verify the records of replicated volumes. revived is the result of RevivedRevision.
+// join again, and a new data key takes over. The command also leaves the mark that Rewound reads, and holds the
+// volumes until the nodes have verified them. revived is the result of RevivedRevision.
 func Alone(snap *store.Snapshot, k *Keyring, survivor Founder, revived uint64) (c store.Command, others []string, err error) {
 	members, err := memberNames(snap)
 	if err != nil {
@@ -76,11 +78,11 @@ func Alone(snap *store.Snapshot, k *Keyring, survivor Founder, revived uint64) (
 	if err != nil {
 		return c, nil, err
 	}
-	rewound, err := record.Put(rewindKey(), rewind{From: snap.Revision()}, store.Cond{})
+	rewound, err := record.Put(rewindKey(), rewind{From: snap.Revision(), To: revived}, store.Cond{})
 	if err != nil {
 		return c, nil, err
 	}
-	volumes, err := unverifiedVolumes(snap, revived)
+	volumes, err := UnverifiedVolumes(snap, revived)
 	if err != nil {
 		return c, nil, err
 	}
@@ -103,23 +105,25 @@ func Alone(snap *store.Snapshot, k *Keyring, survivor Founder, revived uint64) (
 	return c, others, err
 }
 
-// unverifiedVolumes returns the changes that mark the records of all replicated volumes as restored. They belong to the command
-// that revives the cluster, so no node and no controller ever sees a rewound record without the mark. An epoch never exceeds
-// the store's revision, so revived exceeds all lost epochs.
-func unverifiedVolumes(snap *store.Snapshot, revived uint64) ([]store.Change, error) {
+// UnverifiedVolumes returns the changes that hold the local volumes, and mark the records of replicated volumes as restored.
+// They belong to the command that revives the cluster, so no node and no controller ever sees a rewound volume without the mark.
+// An epoch never exceeds the store's revision, so revived exceeds all lost epochs.
+func UnverifiedVolumes(snap *store.Snapshot, revived uint64) ([]store.Change, error) {
 	volumes, err := store.List[*corev1.PersistentVolume](snap, "persistentvolumes", "")
 	if err != nil {
 		return nil, err
 	}
 	var changes []store.Change
 	for _, v := range volumes {
-		r, replicated := claims.ReplicationOf(v)
-		if !replicated {
+		next, held := claims.Rewound(v)
+		if r, replicated := claims.ReplicationOf(v); replicated {
+			r.Record = r.Restored(revived)
+			next = claims.WithReplication(v, r)
+		} else if !held {
 			continue
 		}
-		r.Record = r.Restored(revived)
 		kind, _ := snap.Codec().Kinds().Of(v) // the codec has decoded the volume
-		marked, err := kind.Record(claims.WithReplication(v, r))
+		marked, err := kind.Record(next)
 		if err != nil {
 			return nil, err
 		}

@@ -52,6 +52,7 @@ import (
 	"github.com/wherry-project/wherry/internal/controllers/ttl"
 	"github.com/wherry-project/wherry/internal/controllers/volume"
 	"github.com/wherry-project/wherry/internal/controllers/volumesnapshot"
+	"github.com/wherry-project/wherry/internal/controllers/volumestamp"
 	"github.com/wherry-project/wherry/internal/controllers/volumetransfer"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/reconcile"
@@ -90,6 +91,8 @@ type Config struct {
 	CA func(*store.Snapshot) (string, error)
 	// Rewound returns the revision of the latest restore, recovery or takeover: cluster.Rewound.
 	Rewound func(*store.Snapshot) uint64
+	// Lineage returns the key that signs the stamps of volumes, and the state's past. Without it, volumes get no stamps.
+	Lineage volumestamp.Lineage
 	// Schemas returns an OpenAPI v3 document by its path, such as apis/apps/v1.
 	Schemas func(path string) ([]byte, error)
 	// Authority returns the cluster's CA, which signs approved certificate
@@ -177,7 +180,7 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 		{autorollback.Identity, func(w writer, r recorder) { add(autorollback.New(w.KeepOwners(), r, cfg.Rewound)) }},
 		{hpa.Identity, func(w writer, r recorder) { add(hpa.New(w, cfg.Metrics, r)) }},
 		{configrollout.Identity, func(w writer, r recorder) { add(configrollout.New(w.KeepOwners(), r, configrollout.Settle)...) }},
-		{volume.Identity, func(w writer, r recorder) { add(volume.New(cfg.Source, w, w.KeepOwners(), r)) }},
+		{volume.Identity, func(w writer, r recorder) { add(volume.New(cfg.Source, w, w.KeepOwners(), r, cfg.Rewound)) }},
 		{replica.Identity, func(w writer, r recorder) { add(replica.New(w, r, cfg.Nodes)...) }},
 		{volume.EphemeralIdentity, func(w writer, r recorder) { add(volume.Ephemeral(w, r)) }},
 		{volume.AttributesIdentity, func(w writer, _ recorder) { add(volume.Attributes(w)) }},
@@ -185,6 +188,11 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 		{devicetaint.Identity, func(w writer, r recorder) { add(devicetaint.New(w, r)) }},
 		{attachdetach.Identity, func(w writer, r recorder) { add(attachdetach.New(w, r)) }},
 		{volumetransfer.Identity, func(w writer, r recorder) { add(volumetransfer.New(cfg.Source, w, r, cfg.Nodes)) }},
+		{volumestamp.Identity, func(w writer, r recorder) {
+			if cfg.Lineage != nil {
+				add(volumestamp.New(w, r, cfg.Nodes, cfg.Lineage)...)
+			}
+		}},
 		{volumesnapshot.Identity, func(w writer, r recorder) { add(volumesnapshot.New(cfg.Source, w, r, cfg.Nodes)...) }},
 		{endpoints.Identity, func(w writer, _ recorder) { add(endpoints.New(w)) }},
 		{endpoints.ObjectsIdentity, func(w writer, _ recorder) { add(endpoints.Objects(w)) }},

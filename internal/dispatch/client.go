@@ -154,6 +154,9 @@ func (s *Server) await(ctx context.Context, node string) (*session, error) {
 	}
 }
 
+// Responsive reports whether a node has a session with this member, and has sent a heartbeat recently.
+func (s *Server) Responsive(node string) bool { return s.Connected(node) && s.sendsHeartbeats(node) }
+
 // sendsHeartbeats reports whether a node has sent a heartbeat recently. The session of a machine that has
 // lost power stays until TCP gives up.
 func (s *Server) sendsHeartbeats(node string) bool {
@@ -164,7 +167,7 @@ func (s *Server) sendsHeartbeats(node string) bool {
 // CheckNotLost returns the error with which a call would fail at once: the node is silent and the node life cycle
 // controller has given it up, or the node has neither an object nor a session.
 func (s *Server) CheckNotLost(ctx context.Context, node string) error {
-	if s.Connected(node) && s.sendsHeartbeats(node) {
+	if s.Responsive(node) {
 		return nil
 	}
 	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})

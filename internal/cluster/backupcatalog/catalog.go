@@ -101,6 +101,9 @@ func (c *Catalog) attachVolumes(s *store.Snapshot) error {
 			c.Entries = append(c.Entries, e)
 		}
 		c.attach(e, v, claim)
+		if namespace := s.Lookup(api.Key{Resource: "namespaces", Name: claim.Namespace}); namespace != nil {
+			e.NamespaceUID = namespace.GetUID()
+		}
 		e.overrideSchedule(AnnotatedSchedule(s, claim))
 	}
 	return err

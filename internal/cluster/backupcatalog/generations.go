@@ -19,6 +19,17 @@ type Generation struct {
 	Found bool `json:"found,omitempty"`
 	// Bytes is the space that the files took, or 0 if unknown.
 	Bytes int64 `json:"bytes,omitempty"`
+	Occasion
+	// Stamp is the generation in the volume's stamp, and Images has the stamp's images.
+	Stamp  uint64   `json:"stamp,omitempty"`
+	Images []string `json:"images,omitempty"`
+}
+
+// Occasion is the cause of a backup. The backups of one occasion are one restore point.
+type Occasion struct {
+	// Due is when the schedule or a user has asked for the backup, and Requested means that it was a user.
+	Due       time.Time `json:"due,omitzero"`
+	Requested bool      `json:"requested,omitempty"`
 }
 
 const (

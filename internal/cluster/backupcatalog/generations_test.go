@@ -61,7 +61,7 @@ func TestRetentionOverYears(t *testing.T) {
 	} {
 		later := s
 		nightly(&later, start.AddDate(c.years, 0, 0), c.days, c.like)
-		lost := slices.DeleteFunc(slices.Clone(s.Generations), func(g Generation) bool { return slices.Contains(later.Generations, g) })
+		lost := slices.DeleteFunc(slices.Clone(s.Generations), func(g Generation) bool { return hasGeneration(later.Generations, g) })
 		if len(lost) > c.mayLose || len(later.Generations) > 46 {
 			t.Errorf("%s: lost %s and has %d generations, want at most %d lost and 46 generations",
 				c.name, ids(lost), len(later.Generations), c.mayLose)
@@ -133,7 +133,7 @@ func TestRetain(t *testing.T) {
 		if ids(retained) != c.want {
 			t.Errorf("%s: of %q, retained %q, want %q", c.name, ids(c.all), ids(retained), c.want)
 		}
-		rest := slices.DeleteFunc(slices.Clone(c.all), func(g Generation) bool { return slices.Contains(retained, g) })
+		rest := slices.DeleteFunc(slices.Clone(c.all), func(g Generation) bool { return hasGeneration(retained, g) })
 		if got := strings.Join(expired, " "); got != ids(rest) {
 			t.Errorf("%s: expired %q, want %q", c.name, got, ids(rest))
 		}
@@ -145,7 +145,7 @@ func TestRecentGenerationsAreLimited(t *testing.T) {
 	for n := range 100 {
 		s.Add(Generation{ID: fmt.Sprint(n), Time: start.Add(time.Duration(n) * time.Minute), Consistent: true})
 	}
-	if retained, _ := Retain(s.Generations, settings.Backup{}); !slices.Equal(retained, s.Generations[100-maxRecent:]) {
+	if retained, _ := Retain(s.Generations, settings.Backup{}); !cmp.Equal(retained, s.Generations[100-maxRecent:]) {
 		t.Errorf("retained %s, want the last %d", ids(retained), maxRecent)
 	}
 }
@@ -257,4 +257,8 @@ func TestPick(t *testing.T) {
 			t.Errorf("%s: up to %v: got %q, %v, want %q", c.name, c.at, got.ID, ok, c.want)
 		}
 	}
+}
+
+func hasGeneration(list []Generation, g Generation) bool {
+	return slices.ContainsFunc(list, func(other Generation) bool { return cmp.Equal(other, g) })
 }

@@ -80,6 +80,8 @@ type Series struct {
 	// the state.
 	Claim *corev1.PersistentVolumeClaim `json:"claim,omitempty"`
 	Node  string                        `json:"node,omitempty"`
+	// NamespaceUID tells the claim's namespace from others that have had its name.
+	NamespaceUID types.UID `json:"namespaceUID,omitempty"`
 	// Created is when the volume was created.
 	Created time.Time `json:"created,omitzero"`
 	// Chosen means that an administrator has restored, undeleted or imported the volume's data.
@@ -117,6 +119,8 @@ type Task struct {
 	// Requested counts the requests of users. Done is its value when the last finished attempt began.
 	Requested uint64 `json:"requested,omitempty"`
 	Done      uint64 `json:"done,omitempty"`
+	// Asked is when the last request was made.
+	Asked time.Time `json:"asked,omitzero"`
 	// Tried and Succeeded are when the last attempt and the last success began. Failing is when the first
 	// attempt since then began.
 	Tried     time.Time `json:"tried,omitzero"`

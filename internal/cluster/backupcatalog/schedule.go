@@ -57,6 +57,19 @@ func (e *Entry) BackupDue(now time.Time) bool {
 	return !tooSoon && e.Backup.due(e.backups, e.since, 5*time.Minute, now)
 }
 
+// Occasion returns the cause of the backup that is due.
+func (e *Entry) Occasion(now time.Time) Occasion {
+	if e.Backup.Pending() {
+		return Occasion{Due: e.Backup.Asked, Requested: true}
+	}
+	if e.backups != nil {
+		if due := e.backups.Next(cmp.Or(e.Backup.Tried, e.since).Local()); !due.After(now) {
+			return Occasion{Due: due}
+		}
+	}
+	return Occasion{Due: now} // a retry is of another moment than the backups that have succeeded
+}
+
 // resting reports whether the last attempt, or the creation of the volume, is less than minInterval ago.
 func (e *Entry) resting(now time.Time) bool {
 	last := cmp.Or(e.Backup.Tried, e.since)

@@ -13,13 +13,15 @@ import (
 
 // backupVolumes backs up volumes of one node together, and records the result of each.
 func (v view) backupVolumes(ctx context.Context, group []*backupcatalog.Entry) error {
+	lineage, _ := v.Lineage(v.snap) // without the key, a backup only lacks its images
+	occasion := group[0].Occasion(v.now)
 	var errs []error
 	var ready []*backupcatalog.Entry
 	j := job.Job{Kind: job.Backup}
 	for _, e := range group {
 		prepared, err := v.prepareVolume(ctx, e)
 		if err != nil {
-			errs = append(errs, v.finishBackup(ctx, e, job.Result{}, v.now, err))
+			errs = append(errs, v.finishBackup(ctx, e, job.Result{}, backupcatalog.Generation{}, err))
 			continue
 		}
 		v.reportIgnored(e)
@@ -34,7 +36,9 @@ func (v view) backupVolumes(ctx context.Context, group []*backupcatalog.Entry) e
 	took := v.clock().Sub(v.now)
 	for i, r := range results {
 		age := min(max(r.Age, 0), took) // a node cannot date its backup outside the job
-		errs = append(errs, v.finishBackup(ctx, ready[i], r, v.now.Add(took-age), failure(node, r)))
+		stamp, _ := claims.StampOf(lineage.Key, ready[i].Volume)
+		g := backupcatalog.Generation{Time: v.now.Add(took - age), Occasion: occasion, Stamp: stamp.Generation, Images: stamp.Images}
+		errs = append(errs, v.finishBackup(ctx, ready[i], r, g, failure(node, r)))
 	}
 	return errors.Join(errs...)
 }
@@ -71,13 +75,14 @@ func (v view) backupGroup(ctx context.Context, group []*backupcatalog.Entry) err
 	return err
 }
 
-// finishBackup records a result. The backup has no data from after moment, which `restore --at` relies on.
+// finishBackup records a result. g describes the backup, which has no data from after g.Time; `restore --at` relies on that.
 func (v view) finishBackup(
-	ctx context.Context, e *backupcatalog.Entry, r job.Result, moment time.Time, failed error,
+	ctx context.Context, e *backupcatalog.Entry, r job.Result, g backupcatalog.Generation, failed error,
 ) error {
 	return v.update(ctx, e, func(s *backupcatalog.Series) {
 		s.Claim = e.Claim
 		s.Node = e.Node
+		s.NamespaceUID = e.NamespaceUID
 		s.Chosen = s.Chosen || e.Chosen
 		s.Withdrawn = time.Time{}
 		s.Full = r.Full
@@ -86,12 +91,11 @@ func (v view) finishBackup(
 			s.Backup.Finish(e.Backup, v.now, r.Note, failed)
 			return
 		}
-		s.Add(backupcatalog.Generation{
-			ID:         r.Snapshot.ID,
-			Time:       moment.Truncate(time.Second),
-			Consistent: r.Inconsistent == "",
-			Bytes:      r.Used,
-		})
+		g.ID = r.Snapshot.ID
+		g.Time = g.Time.Truncate(time.Second)
+		g.Consistent = r.Inconsistent == ""
+		g.Bytes = r.Used
+		s.Add(g)
 		note := fmt.Sprintf("backup %s, %.1f MB new; %s", r.Snapshot.ID, float64(r.Snapshot.Added)/1e6, r.Note)
 		if r.Inconsistent == "" {
 			s.Backup.Finish(e.Backup, v.now, note, nil)

@@ -28,6 +28,7 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/testkit/walk"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
 )
 
 const (
@@ -39,6 +40,8 @@ const (
 )
 
 var statePassword = backupcatalog.Config{Passphrase: passphrase}.Password(job.StateRepository)
+
+var stampKey = []byte("key")
 
 var kindTable = sync.OnceValue(kinds.Table)
 
@@ -126,6 +129,7 @@ func (b *bed) newScheduler() *Scheduler {
 			_, err := statefile.ReadStream(state, api.NewCodec(kindTable(), 0))
 			return "opened", err
 		},
+		Lineage:  func(*store.Snapshot) (points.Lineage, error) { return points.Lineage{Key: stampKey}, nil },
 		Keyring:  func([]seal.Key) store.Sealer { return nil },
 		Identify: func(context.Context) (api.User, error) { return b.user, nil },
 		Members:  func() map[string]string { return nil },

@@ -126,6 +126,9 @@ func (r *recovery) unused(v *corev1.PersistentVolume) bool {
 
 // recoverVolume requests the restore of a volume if its data are lost.
 func (r *recovery) recoverVolume(ctx context.Context, e *backupcatalog.Entry) error {
+	if claims.HoldOf(e.Volume).Unsettled() {
+		return errWaiting // another node may have newer data than the backup
+	}
 	replication, replicated := claims.ReplicationOf(e.Volume)
 	if slices.ContainsFunc(replication.Nodes(), func(node string) bool { return replication.Awaits(node) && r.hasNode(node) }) {
 		return errWaiting // that node may know of a later primary

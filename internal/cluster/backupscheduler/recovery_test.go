@@ -348,3 +348,38 @@ func TestRecoveryDoesNotEmptyVolumeOfTheState(t *testing.T) {
 		b.equal("the recovery is unfinished", b.view().Recovery != nil, true)
 	})
 }
+
+// Another node may have the claim's newest data, which package volumestamp looks for first.
+func TestRecoveryRestoresNoBackupWhileTheVolumeIsHeld(t *testing.T) {
+	run(t, "the claim's node lacks the data", func(b *bed) {
+		first, _ := beforeDisaster(b)
+		b.no(b.restoreControlPlane(time.Time{}))
+		held, _ := claims.Rewound(b.entry(first).Volume)
+		b.put("persistentvolumes", held)
+		b.addNode("n1", "10Gi")
+		b.lead()
+		pass(3 * time.Minute)
+		b.equal("data during the hold", b.read(first), "n1:")
+		b.put("persistentvolumes", claims.WithHold(b.entry(first).Volume, claims.Hold{}))
+		pass(3 * time.Minute)
+		b.equal("data afterwards", b.read(first), "n1:a2")
+	})
+}
+
+func TestBackupsOfOneOccasion(t *testing.T) {
+	run(t, "a request, and then the schedule", func(b *bed) {
+		b.addNode("n2", "10Gi")
+		first, second := b.addClaim("a", "n1"), b.addClaim("b", "n2")
+		b.lead()
+		b.request(wherryv1.BackupTask_BACKUP_TASK_BACKUP, first, second)
+		pass(time.Hour)
+		b.set("backup-schedule", "0 3 * * *")
+		pass(day)
+		for i, requested := range []bool{true, false} {
+			got, other := b.entry(first).Generations[i], b.entry(second).Generations[i]
+			if got.Due.IsZero() || !got.Due.Equal(other.Due) || got.Requested != requested {
+				b.Errorf("backup %d has the occasions %+v and %+v", i, got.Occasion, other.Occasion)
+			}
+		}
+	})
+}

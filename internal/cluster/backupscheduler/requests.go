@@ -113,7 +113,7 @@ func planRequests(v view, kind wherryv1.BackupTask, names []string) ([]request, 
 			return nil, command, apierr.NotFound("series", name)
 		}
 		series := e.Series
-		r, err := addRequest(&series, kind)
+		r, err := addRequest(&series, kind, v.now)
 		if err != nil {
 			return nil, command, err
 		}
@@ -132,7 +132,7 @@ func planRequests(v view, kind wherryv1.BackupTask, names []string) ([]request, 
 }
 
 // addRequest notes a request in a series. The state's series can be neither closed nor forgotten.
-func addRequest(s *backupcatalog.Series, kind wherryv1.BackupTask) (request, error) {
+func addRequest(s *backupcatalog.Series, kind wherryv1.BackupTask, now time.Time) (request, error) {
 	r := request{kind: kind, series: s.Name, subject: s.Subject()}
 	isState := s.Claim == nil
 	if kind == wherryv1.BackupTask_BACKUP_TASK_CLOSE && !isState {
@@ -145,6 +145,7 @@ func addRequest(s *backupcatalog.Series, kind wherryv1.BackupTask) (request, err
 		return r, apierr.BadField("task", "%v is not possible for %s", kind, s.Subject())
 	}
 	t.Requested++
+	t.Asked = now
 	r.number = t.Requested
 	return r, nil
 }

@@ -53,7 +53,7 @@ func getVolume(s *store.Snapshot, name string) (*corev1.PersistentVolume, error)
 	return store.Get[*corev1.PersistentVolume](s, api.Key{Resource: "persistentvolumes", Name: name})
 }
 
-var errNoSuchBackup = errors.New("there is no such backup: `wherry backup list` shows the backups")
+var errNoSuchBackup = errors.New("there is no such backup: `wherry history` shows the backups")
 
 // restore gives a volume the data of a snapshot. After a failure it gives up if the volume still has other
 // data, so that its pods can run. Otherwise the pods have to wait anyway, and it tries again.

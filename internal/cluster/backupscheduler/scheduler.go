@@ -26,6 +26,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/seal"
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
 )
 
 // Writer changes PersistentVolumes and deletes Nodes.
@@ -50,6 +51,8 @@ type Scheduler struct {
 	Source func(context.Context) (statefile.Source, error)
 	// Drill checks a stream of statefile.Source.WriteStream, and describes the result.
 	Drill func(ctx context.Context, state io.Reader) (string, error)
+	// Lineage returns the key that verifies the stamps of volumes.
+	Lineage func(*store.Snapshot) (points.Lineage, error)
 	// Keyring returns the sealer for the keys of a backup.
 	Keyring func([]seal.Key) store.Sealer
 	// Identify authenticates a caller.

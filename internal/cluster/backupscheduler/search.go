@@ -112,7 +112,7 @@ func (v view) choose(ctx context.Context, at time.Time, id string, match func(*b
 		}
 	}
 	if c.source == nil {
-		const message = "there is no such backup: `wherry backup list CLAIM` shows the backups"
+		const message = "there is no such backup: `wherry history pvc/CLAIM` shows the backups"
 		return c, apierr.New(apierr.ErrNotFound, "%s", strings.Join(append([]string{message}, c.suspicions()...), "; "))
 	}
 	return c, nil

@@ -24,7 +24,7 @@ const stateFile = "state.gz"
 func (v view) backupState(ctx context.Context, e *backupcatalog.Entry) error {
 	r, err := v.saveState(ctx, e)
 	r.Fail(err)
-	return v.finishBackup(ctx, e, r, v.clock(), err)
+	return v.finishBackup(ctx, e, r, backupcatalog.Generation{Time: v.clock(), Occasion: e.Occasion(v.now)}, err)
 }
 
 func (v view) saveState(ctx context.Context, e *backupcatalog.Entry) (job.Result, error) {

@@ -2,6 +2,7 @@ package restore
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,7 +54,11 @@ func Drill(ctx context.Context, b *statefile.Backup, n member.New, dataDir strin
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	opened, err := check(before, o.State(), r.Keys)
+	marked, err := cluster.UnverifiedVolumes(before, r.Revision)
+	if err != nil {
+		return err
+	}
+	opened, err := check(before, marked, o.State(), r.Keys)
 	if err != nil {
 		return fmt.Errorf("check the restored state: %w", err)
 	}
@@ -65,7 +70,7 @@ func Drill(ctx context.Context, b *statefile.Backup, n member.New, dataDir strin
 
 // check opens the restored state with only the member's identity, as the daemon does, and compares it with
 // the backup. It returns the number of decrypted records.
-func check(before *store.Snapshot, restored *store.Mem, keys *pki.KeyPair) (opened int, err error) {
+func check(before *store.Snapshot, marked []store.Change, restored *store.Mem, keys *pki.KeyPair) (opened int, err error) {
 	own, err := keys.Agree()
 	if err != nil {
 		return 0, err
@@ -73,7 +78,7 @@ func check(before *store.Snapshot, restored *store.Mem, keys *pki.KeyPair) (open
 	keyring := cluster.NewKeyring(own, keys.Self().Key)
 	keyring.Use(reader{restored})
 	restored.Use(keyring)
-	opened, err = compare(before, restored.Snapshot())
+	opened, err = compare(before, marked, restored.Snapshot())
 	if err != nil {
 		return 0, err
 	}
@@ -90,9 +95,13 @@ func (r reader) Snapshot(context.Context, store.At) (*store.Snapshot, error) {
 }
 
 // compare compares the restored state with the backup and decrypts all sealed
-// records. The identities of the members are expected to differ.
-func compare(before, after *store.Snapshot) (opened int, err error) {
+// records. The identities of the members are expected to differ, and the volumes to have the marks of a restore.
+func compare(before *store.Snapshot, marked []store.Change, after *store.Snapshot) (opened int, err error) {
 	raw := after.Raw()
+	changed := map[api.Key]*api.Record{}
+	for _, c := range marked {
+		changed[c.Key] = c.Record
+	}
 	for resource := range before.Resources() {
 		if resource == "identities.internal.wherry" || resource == "datakeys.internal.wherry" {
 			continue
@@ -102,7 +111,9 @@ func compare(before, after *store.Snapshot) (opened int, err error) {
 		}
 		for was := range before.Scan(resource, "", api.Key{}) {
 			is, ok := raw.Get(was.Key)
-			if !ok || is.Revision != was.Revision || is.UID != was.UID || !bytes.Equal(is.Full(), was.Full()) {
+			want := cmp.Or(changed[was.Key], was)
+			rewritten := ok && want == was && is.Revision != was.Revision
+			if !ok || rewritten || is.UID != was.UID || !bytes.Equal(is.Full(), want.Full()) {
 				return 0, fmt.Errorf("%s differs from the backup", was.Key)
 			}
 			if !seal.Is(is.Bytes) {

@@ -3,14 +3,19 @@ package restore
 import (
 	"context"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 func exists(path string) bool {
@@ -52,6 +57,29 @@ func TestDrillLeavesNothing(t *testing.T) {
 	}
 }
 
+// TestDrillWithVolumes checks that the marks that a restore puts on volumes don't count as damage.
+func TestDrillWithVolumes(t *testing.T) {
+	backup := backups(t)
+	claim := &corev1.PersistentVolumeClaim{}
+	claim.Namespace, claim.Name, claim.UID = "default", "data", "claim-uid"
+	local := claims.LocalVolume("v", claim, &storagev1.StorageClass{}, "a")
+	local.UID = "volume-uid"
+	for name, v := range map[string]*corev1.PersistentVolume{
+		"local":      local,
+		"replicated": claims.WithReplication(local, claims.NewReplication("a", "b", 7)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := backup(t)
+			kind, _ := b.State.Snapshot().Codec().Kinds().Of(v)
+			r, err := kind.Record(v)
+			must(t, err)
+			_, err = b.State.Apply(store.Command{Changes: []store.Change{{Op: store.Put, Key: r.Key, Record: r}}})
+			must(t, err)
+			must(t, Drill(t.Context(), b, newMember("c1"), t.TempDir(), io.Discard))
+		})
+	}
+}
+
 // TestCompare checks that compare detects everything that a restore must not lose.
 func TestCompare(t *testing.T) {
 	backup := backups(t)
@@ -79,11 +107,11 @@ func TestCompare(t *testing.T) {
 			b := backup(t)
 			before := b.State.Snapshot().Raw()
 			b.State.Use(cluster.OpenKeyring(b.Keys))
-			if n, err := compare(before, b.State.Snapshot()); err != nil || n == 0 {
+			if n, err := compare(before, nil, b.State.Snapshot()); err != nil || n == 0 {
 				t.Errorf("before the damage, compare = %d, %v; want decrypted records", n, err)
 			}
 			must(t, tt.damage(b.State))
-			if _, err := compare(before, b.State.Snapshot()); err == nil || !strings.Contains(err.Error(), tt.want) {
+			if _, err := compare(before, nil, b.State.Snapshot()); err == nil || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("compare = %v, want %q", err, tt.want)
 			}
 		})

@@ -192,6 +192,10 @@ func (c *controller) create(ctx context.Context, claim *corev1.PersistentVolumeC
 			return err
 		}
 	}
+	beginsEmpty := transfer == nil && !claims.Replicated(v) && !claims.ForPod(claim)
+	if beginsEmpty && c.rewound != nil && c.rewound(s) != 0 { // the state may have forgotten a claim with this name
+		v = claims.WithHold(v, claims.Hold{Reason: claims.Searching, New: true})
+	}
 	obj, err := c.write.Create(ctx, v)
 	if err != nil {
 		return fmt.Errorf("create the volume of claim %s/%s: %w", claim.Namespace, claim.Name, err)

@@ -42,6 +42,7 @@ type controller struct {
 	write    reconcile.Writer
 	resize   reconcile.Writer
 	events   reconcile.Recorder
+	rewound  func(*store.Snapshot) uint64
 	selected selections
 	// creating is held while a volume is created, and exclusively for a replicated volume: the scheduler does not reserve the
 	// space of a secondary.
@@ -49,9 +50,12 @@ type controller struct {
 }
 
 // New returns the controller. It raises the requests of claims through resize, which must not become the owner of
-// the field: the next server-side apply of the claim would fail.
-func New(source store.Reader, w, resize reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
+// the field: the next server-side apply of the claim would fail. rewound is cluster.Rewound, or nil.
+func New(
+	source store.Reader, w, resize reconcile.Writer, events reconcile.Recorder, rewound func(*store.Snapshot) uint64,
+) reconcile.Controller {
 	c := &controller{source: source, write: w, resize: resize, events: events, selected: selections{last: map[types.UID]time.Time{}}}
+	c.rewound = rewound
 	return reconcile.Controller{
 		Name: Identity.Name, Reconcile: c.reconcile, Workers: 4,
 		Inputs: []reconcile.Input{

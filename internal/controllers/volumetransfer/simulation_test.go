@@ -234,7 +234,7 @@ func (w *simulation) round() {
 
 func (w *simulation) bind() {
 	writer := w.api.As(binder.Identity.User)
-	b := binder.New(w.store, writer, writer.KeepOwners(), w)
+	b := binder.New(w.store, writer, writer.KeepOwners(), w, nil)
 	for _, key := range []reconcile.Key{{Namespace: "default", Name: w.name}, {Name: w.name}} {
 		_, err := b.Reconcile(w.t.Context(), w.snapshot(), key)
 		w.check(err)

@@ -75,7 +75,7 @@ func classifyBackupProblem(f *Finding, name string) {
 	case backupcatalog.RetentionFailed:
 		f.Aspect = aspectRetention
 		f.Advice = "For an append-only server, set backup-retention to false"
-		f.Remedy = remedy.Wherry(f.Key.Namespace, "backup list %s", remedy.Name(name))
+		f.Remedy = remedy.Wherry(f.Key.Namespace, "backup list")
 	default:
 		f.Aspect = aspectBackup
 		f.Advice = "Remove the cause, and try again"

@@ -190,6 +190,7 @@ func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 	if replica != nil {
 		s.add(replica)
 	}
+	held := heldFinding(s, key, v)
 	switch {
 	case replica != nil && replica.Aspect == aspectWorking:
 	case nodeDown != nil:
@@ -200,7 +201,9 @@ func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 			Cause:  "its data are on a node that is not available",
 			Parent: nodeDown,
 		})
-	case !s.exists(node) && !recovering:
+	case held != nil:
+		s.add(held)
+	case !s.exists(node) && !recovering && !claims.HoldOf(v).Unsettled():
 		s.add(&Finding{
 			Key:      key,
 			Reason:   "ClaimLost",

@@ -17,9 +17,9 @@ func restoreBackup(claim api.Key) *remedy.Remedy {
 	return remedy.Wherry(claim.Namespace, "backup restore %s", remedy.Name(claim.Name))
 }
 
-// listBackups shows the backups of a claim.
+// listBackups shows the backups of a claim, among its other restore points.
 func listBackups(claim api.Key) *remedy.Remedy {
-	return remedy.Wherry(claim.Namespace, "backup list %s", remedy.Name(claim.Name))
+	return remedy.Wherry(claim.Namespace, "history %s", target(claim))
 }
 
 // listAllVolumes shows the data of all namespaces, including the trash.
@@ -38,6 +38,17 @@ func undeleteData(d claims.UnclaimedData) *remedy.Remedy {
 // adoptData gives data to a new claim.
 func adoptData(d claims.UnclaimedData) *remedy.Remedy {
 	return remedy.Wherry(d.Namespace, "volume adopt %s CLAIM", remedy.Name(d.Volume))
+}
+
+// adoptChoice gives a held claim one of the copies among which a person must choose.
+func adoptChoice(claim api.Key, c claims.Choice) *remedy.Remedy {
+	return remedy.Wherry(claim.Namespace, "volume adopt %s@%s %s --evict",
+		remedy.Name(c.Volume), remedy.Machine(c.Node), remedy.Name(claim.Name))
+}
+
+// acceptData lets pods start on the present data of a held volume.
+func acceptData(v *corev1.PersistentVolume) *remedy.Remedy {
+	return remedy.Wherry("", "annotate %s %s-", target(volumeKey(v.Name)), remedy.Key(claims.HoldAnnotation))
 }
 
 // purgeData removes data from the trash for good, or moves retained data to the trash.

@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
 )
 
 // VolumeData gives access to the data of the volumes on the node's disk. Package storage provides it.
@@ -28,6 +29,8 @@ type VolumeData interface {
 	DiscardVolume(ctx context.Context, v *corev1.PersistentVolume) error
 	// DeletedVolumes lists the volumes in the trash, and data without a volume.
 	DeletedVolumes() (*corev1.PersistentVolumeList, error)
+	// Copies lists all volumes and snapshots on the disk.
+	Copies() ([]points.Report, error)
 	// UndeleteVolume restores a volume from the trash.
 	UndeleteVolume(ctx context.Context, name string) error
 	// PurgeVolume removes a volume from the trash for good.
@@ -78,6 +81,20 @@ func (v Volumes) open(ctx context.Context, r *internalv1.ReadVolumeRequest) (io.
 	default:
 		return v.Snapshots.OpenSnapshot(r.GetSnapshot())
 	}
+}
+
+// ListCopies implements internalv1.NodeServer.
+func (v Volumes) ListCopies(_ *internalv1.ListCopiesRequest, stream internalv1.Node_ListCopiesServer) error {
+	list, err := v.Data.Copies()
+	if err != nil {
+		return err
+	}
+	for _, report := range list {
+		if err := stream.Send(volumedata.CopyProto(report)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // WriteVolume implements internalv1.NodeServer.

@@ -23,6 +23,7 @@ import (
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
 )
 
 // disk has the data of the volume "data". The volume "torn" has an error at the end of its data.
@@ -78,6 +79,8 @@ func (d *disk) WriteVolume(_ context.Context, v *corev1.PersistentVolume, _ int6
 func (d *disk) DiscardVolume(_ context.Context, v *corev1.PersistentVolume) error {
 	return apierr.Conflict("persistentvolumes", v.Name, errors.New("pod p uses it"))
 }
+
+func (d *disk) Copies() ([]points.Report, error) { return nil, nil }
 
 func (d *disk) DeletedVolumes() (*corev1.PersistentVolumeList, error) {
 	return &corev1.PersistentVolumeList{Items: d.deleted}, nil

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -36,6 +37,10 @@ func (t volumeTranslator) claimed(v *corev1.Volume) (volumes.Volume, error) {
 	}
 	if state := claims.Arriving(pv); state != "" {
 		return volumes.Volume{}, fmt.Errorf("volume %q is %s", pv.Name, state)
+	}
+	if images := claims.NewerImages(pv, t.pod); len(images) > 0 {
+		return volumes.Volume{}, fmt.Errorf("volume %q has the data of another version, which has run as %s",
+			pv.Name, strings.Join(images, ", "))
 	}
 	if err := t.cluster.CheckOwner(pv); err != nil {
 		return volumes.Volume{}, err

@@ -202,7 +202,7 @@ func (d *Data) DiscardVolume(ctx context.Context, v *corev1.PersistentVolume) er
 	if d.assigned.home(name) {
 		return apierr.Conflict("persistentvolumes", name, fmt.Errorf("node %s has its data", d.node))
 	}
-	return d.replicas.Discard(ctx, v, func() error { return dataError(name, d.local.Trash.Discard(name, v)) })
+	return d.replicas.Discard(ctx, v, func() error { return dataError(name, d.local.Trash.Discard(name, d.guard.stamped(v, v))) })
 }
 
 // DeletedVolumes implements nodeservice.VolumeData.

@@ -61,7 +61,7 @@ func (d *Data) FillVolume(
 		return err
 	}
 	d.assigned.dataArrived(v.Name)
-	return d.local.Images.Describe(handle, claims.Description(v))
+	return d.local.Images.Describe(handle, d.guard.described(v))
 }
 
 // tarMemory limits tar, in bytes.

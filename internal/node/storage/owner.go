@@ -98,7 +98,7 @@ func (g *guard) replacedDescription(v *corev1.PersistentVolume) (*corev1.Persist
 	case !claims.Owns(v, stored):
 		return claims.Description(stored), nil
 	default:
-		return claims.Renamed(claims.Description(v), claims.ReplacedSuffix), nil
+		return claims.Renamed(g.described(v), claims.ReplacedSuffix), nil
 	}
 }
 

@@ -139,7 +139,7 @@ func (r *reclaimer) release(ctx context.Context, v *corev1.PersistentVolume) err
 			}
 		}
 		if !shared { // the volume may have changed just before its deletion
-			if err := r.local.Images.Describe(handle, claims.Description(v)); err != nil && !writable.Full(err) {
+			if err := r.local.Images.Describe(handle, r.guard.described(v)); err != nil && !writable.Full(err) {
 				return err
 			}
 		}
@@ -156,7 +156,7 @@ func (r *reclaimer) release(ctx context.Context, v *corev1.PersistentVolume) err
 		return r.guard.used(v.Name, h.Pods)
 	}
 	had := r.local.Has(handle)
-	err = r.replicas.Discard(ctx, v, func() error { return r.local.Trash.Delete(handle, claims.Description(v)) })
+	err = r.replicas.Discard(ctx, v, func() error { return r.local.Trash.Delete(handle, r.guard.described(v)) })
 	if err != nil || !had {
 		return err
 	}

@@ -18,7 +18,7 @@ func (s *Storage) ReplicaChanged(name string) {
 
 // TrashData implements replicaworker.Storage.
 func (s *Storage) TrashData(v *corev1.PersistentVolume) error {
-	if err := s.cfg.Local.Trash.Discard(claims.Handle(v), claims.Renamed(claims.Description(v), claims.ReplacedSuffix)); err != nil {
+	if err := s.cfg.Local.Trash.Discard(claims.Handle(v), claims.Renamed(s.guard.described(v), claims.ReplacedSuffix)); err != nil {
 		return err
 	}
 	s.cfg.Log.Warn("moved other data of a volume to the trash, to make room for its second copy", "data", dataOf(v))

@@ -235,7 +235,7 @@ func (s *Snapshots) RevertVolume(ctx context.Context, requested *corev1.Persiste
 		Snapshot: snapshot,
 		Size:     v.Spec.Capacity.Storage().Value(),
 		Origin:   origin,
-		About:    claims.Renamed(claims.Description(v), claims.ReplacedSuffix),
+		About:    claims.Renamed(s.guard.described(v), claims.ReplacedSuffix),
 		Confirm: func() error {
 			if now, ok := get[*corev1.PersistentVolume](s.assigned, "", name); !ok || !wanted(now) {
 				return ended

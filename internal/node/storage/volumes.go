@@ -86,7 +86,7 @@ func (s *Storage) markUsed(ctx context.Context) (failed error) {
 		if s.guard.checkOwner(v) != nil { // the volume's pods and transfers report that
 			continue
 		}
-		failed = errors.Join(failed, s.cfg.Local.Images.Describe(claims.Handle(v), claims.Description(v)), s.Replicas.Recall(ctx, v))
+		failed = errors.Join(failed, s.cfg.Local.Images.Describe(claims.Handle(v), s.guard.described(v)), s.Replicas.Recall(ctx, v))
 		if metav1.HasAnnotation(v.ObjectMeta, claims.HasData) {
 			continue
 		}

@@ -117,7 +117,7 @@ func Wherry() Rules {
 			api api/documents api/budget
 			 volumestate/claims api/expression image/imagearchive api/placement api/podspec api/podstate api/support
 			api/autoupdate nodeapi/diagnostics nodeapi/endedpods nodeapi/registration report network/vip raftstore/raftlog reconcile/owner`,
-			`api/deviceclaims api/rights report/remedy report/routepages volumestate/secondaries`,
+			`api/deviceclaims api/rights report/remedy report/routepages volumestate/points volumestate/secondaries`,
 			// Contracts and mechanisms.
 			`nodeapi/assignment api/catalog routecompiler/gateways image/imports api/kinds/* settings
 			volumestate/snapshots volumestate/transfers nodeapi/volumedata backup/job image/imagereport
@@ -141,7 +141,8 @@ func Wherry() Rules {
 			cluster/backupscheduler node/backupworker node/kubelethttp node/netview node/nodelink node/replicaworker
 			cli/bugreport cli/compose/translate cli/definitions cli/upgrade cluster/diagnose health/problems setup testbed ui`,
 			// Parts of the assemblies.
-			`cli/compose/deploy cluster/member cluster/peers health/alerts health/imageupdates node/netsync node/storage nodecalls/*`,
+			`cli/compose/deploy cluster/history cluster/member cluster/peers health/alerts health/imageupdates
+			node/netsync node/storage nodecalls/*`,
 			`cluster/memberconfig node/podworker`,
 			`node/eviction node/imagesync`,
 			`node/nodeservice`,

@@ -110,7 +110,7 @@ func TemplateOf(v *corev1.PersistentVolume) *corev1.PersistentVolumeClaim {
 // brought back when the volume is gone.
 func Description(v *corev1.PersistentVolume) *corev1.PersistentVolume {
 	d := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{UID: v.UID}, Spec: v.Spec}
-	for _, key := range []string{TemplateAnnotation, TransferAnnotation, Replaced, WasReplicated} {
+	for _, key := range []string{TemplateAnnotation, TransferAnnotation, StampAnnotation, Replaced, WasReplicated} {
 		if value, has := v.Annotations[key]; has {
 			metav1.SetMetaDataAnnotation(&d.ObjectMeta, key, value)
 		}

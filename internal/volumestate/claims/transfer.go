@@ -1,6 +1,7 @@
 package claims
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
@@ -182,7 +183,7 @@ func with(v *corev1.PersistentVolume, t Transfer) *corev1.PersistentVolume {
 	return next
 }
 
-// Begin returns a copy of v with a new transfer, which brings the data to a node. Only a Move, and a Restore
+// Begin returns a copy of v with a new transfer, which brings the data to a node. Only a Move, an Undelete, and a Restore
 // of a volume whose node is lost, may name another node than Home. A Move to Home cancels an unfinished Move.
 //
 // For a replicated volume, a Move becomes a Handover, and a Revert may name another node too.
@@ -294,6 +295,9 @@ func GiveUp(v *corev1.PersistentVolume, problem string) *corev1.PersistentVolume
 // meanwhile.
 func Arriving(v *corev1.PersistentVolume) string {
 	t := TransferOf(v)
+	if HoldOf(v).Unsettled() {
+		return cmp.Or(t.activity(), "waiting until its newest data are known")
+	}
 	if t.Kind == Undelete && t.State == Evicting {
 		// The data are there, and a PodDisruptionBudget allows the next eviction only when a new pod is ready.
 		return ""

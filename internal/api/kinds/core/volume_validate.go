@@ -160,7 +160,7 @@ func validateVolumeUpdate(v, old *corev1.PersistentVolume) field.ErrorList {
 	}
 	// A volume of the built-in driver may be moved, but its annotations must still say where the data are.
 	transfer := claims.TransferOf(v)
-	restores := transfer.Kind == claims.Restore && transfer.Active()
+	restores := transfer.Active() && (transfer.Kind == claims.Restore || transfer.Kind == claims.Undelete)
 	// The affinity follows the record, except when a volume becomes replicated: a restore may have lost the earlier record.
 	r, replicated := claims.ReplicationOf(v)
 	recordDecides := claims.Replicated(old) || r.Unverified != 0

@@ -263,6 +263,16 @@ claim with errors:
 fine after the repair of a claim: {event: *abnormal, pod: {status: {startTime: "2030-01-01T11:58:00Z"}}}
 claim whose restore fails:
   volume: {metadata: {annotations: {local.wherry.dev/transfer: '{"id":"a","kind":"Restore","state":"Restoring","problem":"no repository"}'}}}
+claim that waits for a choice:
+  volume: {metadata: {annotations: {local.wherry.dev/hold: '{"reason":"Choosing","why":"two copies have continued apart","choices":[{"volume":"w","node":"n2"},{"volume":"v","node":"n1","present":true}]}'}}}
+claim that waits for the answer of a node:
+  volume: {metadata: {annotations: {local.wherry.dev/hold: '{"reason":"Searching","nodes":["n2"]}'}}}
+claim with the data of another version:
+  volume: {metadata: {annotations: {local.wherry.dev/hold: '{"reason":"OtherVersion","images":["main=web:2"]}'}}}
+  pod: {spec: {containers: &mounting [{name: main, image: "web:1", volumeMounts: [{name: data, mountPath: /data}]}]}}
+fine with the version of the data:
+  volume: {metadata: {annotations: {local.wherry.dev/hold: '{"reason":"OtherVersion","images":["main=web:1"]}'}}}
+  pod: {spec: {containers: *mounting}}
 restored cluster without a node: {recovery: {awaited: [n1], volumes: [v]}}
 restored cluster without its repository:
   recovery: {volumes: [v]}

@@ -8,19 +8,22 @@
   hidden: [ClockSkew, DiskPressure, DiskUnwritable, MemoryPressure, PIDPressure, VolumeDirFull, VolumeDirMissing, NodeLost]
 - why: A claim is in one state at a time, and its backups need its data.
   shown: &claimDown [NodeLost, NoNodes, VolumeDirMissing, ClaimLost, ClaimPending, MissingClaim, RestoreFailed, TransferFailed,
-    ClaimBlocked, ClaimSuspended, ClaimWaiting]
+    ClaimBlocked, ClaimSuspended, ClaimWaiting, ClaimAwaitsChoice, ClaimAwaitsNode, ClaimOfOtherVersion]
   hidden: [ClaimCannotGrow, ClaimDamaged, ClaimFull, ClaimLost, RestoreFailed, TransferFailed, BackupFailed, DrillFailed, NoBackups,
-    ClaimDegraded, ClaimPinned, ClaimSuspended, ClaimWaiting, NoFailover]
+    ClaimDegraded, ClaimPinned, ClaimSuspended, ClaimWaiting, NoFailover, ClaimAwaitsChoice, ClaimAwaitsNode, ClaimOfOtherVersion]
 - why: A pod without its claim does not get as far as its containers.
   shown: *claimDown
   hidden: [CrashLoop, ImagePull, InvalidConfig, MissingConfig, NodeCordoned, NotReady, NotStarting, OutOfMemory, Unschedulable, WaitingForService]
 - why: A claim that is being deleted has only that problem.
   shown: [StuckTerminating]
   hidden: [ClaimCannotGrow, ClaimDamaged, ClaimLost, ClaimPending, NoBackups, RestoreFailed, TransferFailed,
-    ClaimDegraded, ClaimPinned, ClaimSuspended, ClaimWaiting, NoFailover]
+    ClaimDegraded, ClaimPinned, ClaimSuspended, ClaimWaiting, NoFailover, ClaimAwaitsChoice, ClaimAwaitsNode, ClaimOfOtherVersion]
 - why: The copies of a replicated claim wait for their nodes.
   shown: [NodeNotReady]
   hidden: [ClaimDegraded, ClaimSuspended]
+- why: A claim that waits for the answer of a node is a consequence of that node's problem.
+  shown: [NodeNotReady]
+  hidden: [ClaimAwaitsNode]
 - why: The first case has three members, and two members are a problem with the same remedy.
   shown: [MemberLost, TwoMembers, ClaimPinned]
   hidden: [NoFailover]

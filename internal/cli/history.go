@@ -1,0 +1,189 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protojson"
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
+	"github.com/wherry-project/wherry/internal/cli/compose/project"
+	"github.com/wherry-project/wherry/internal/report"
+)
+
+const aboutHistory = "A restore point is a moment of an application: backups, snapshots, and data that were deleted or replaced. " +
+	"`-o wide` shows each copy, and its name for `wherry backup restore --from`, `wherry volume undelete --from` or " +
+	"`wherry volume revert`."
+
+func historyCommand(s *session) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:               "history [KIND/NAME]",
+		Short:             "List the restore points of a namespace, a workload or a claim",
+		Long:              "List the restore points of a namespace, a workload or a claim, the newest first.\n\n" + aboutHistory,
+		Example:           "  wherry history -n gitea\n  wherry history statefulset/db\n  wherry history pvc/photos -o wide",
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: cobra.NoFileCompletions,
+	}
+	output := historyOutputFlag(cmd)
+	return s.onConnection(cmd, func(ctx context.Context, conn *grpc.ClientConn, args []string) error {
+		namespace, _, err := s.flags.ToRawKubeConfigLoader().Namespace()
+		if err != nil {
+			return err
+		}
+		return s.printHistory(ctx, wherryv1.NewHistoryClient(conn), namespace, args, *output)
+	})
+}
+
+func (c *composeCommands) history() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "history [KIND/NAME]",
+		Short: "List the project's restore points",
+		Long:  "List the restore points of the project, the newest first.\n\n" + aboutHistory,
+		Args:  cobra.MaximumNArgs(1),
+	}
+	output := historyOutputFlag(cmd)
+	noServices := func([]string) []string { return nil }
+	cmd.RunE = c.withName(noServices, func(ctx context.Context, p *deploy.Project, _ *project.Project, args []string) error {
+		conn, err := c.connect(c.address)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		return c.printHistory(ctx, wherryv1.NewHistoryClient(conn), p.Namespace, args, *output)
+	})
+	return cmd
+}
+
+func historyOutputFlag(cmd *cobra.Command) *string {
+	return cmd.Flags().StringP("output", "o", "", "json, or wide for a row for each copy")
+}
+
+// subjectKinds has the kinds that have a history, each with the names that kubectl accepts for it besides the plural.
+var subjectKinds = [][]string{
+	{"PersistentVolumeClaim", "pvc"}, {"Deployment", "deploy"}, {"StatefulSet", "sts"}, {"DaemonSet", "ds"}, {"CronJob", "cj"},
+	{"Job"}, {"Pod", "po"},
+}
+
+// parseSubject parses the argument KIND/NAME, if there is one. A name alone is a claim's.
+func parseSubject(args []string) (*wherryv1.HistorySubject, error) {
+	if len(args) == 0 {
+		return nil, nil
+	}
+	kind, name, hasKind := strings.Cut(args[0], "/")
+	if !hasKind {
+		return &wherryv1.HistorySubject{Kind: claimKind, Name: args[0]}, nil
+	}
+	kind, _, _ = strings.Cut(kind, ".")
+	isKind := func(known string) bool { return strings.EqualFold(kind, known) || strings.EqualFold(kind, known+"s") }
+	for _, names := range subjectKinds {
+		if slices.ContainsFunc(names, isKind) {
+			return &wherryv1.HistorySubject{Kind: names[0], Name: name}, nil
+		}
+	}
+	return nil, fmt.Errorf("%q is neither a claim nor a workload: write pvc/NAME, deployment/NAME, statefulset/NAME or the like", args[0])
+}
+
+func (c *console) printHistory(ctx context.Context, client wherryv1.HistoryClient, namespace string, args []string, output string) error {
+	if !slices.Contains([]string{"", "wide", "json"}, output) {
+		return fmt.Errorf("--output must be json, wide or empty, not %q", output)
+	}
+	subject, err := parseSubject(args)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	request := &wherryv1.ListRestorePointsRequest{Namespace: namespace, Subject: subject}
+	list, err := client.ListRestorePoints(ctx, request, grpc.MaxCallRecvMsgSize(maxObjectMessage))
+	if err != nil {
+		return err
+	}
+	if output == "json" {
+		_, err := fmt.Fprintln(c.Out, protojson.Format(list))
+		return err
+	}
+	w := newTable(c.Out)
+	switch {
+	case len(list.GetPoints()) == 0:
+		fmt.Fprintf(c.ErrOut, "No restore points found in namespace %s.\n", namespace)
+	case output == "wide":
+		printCopies(w, list.GetPoints())
+	default:
+		printPoints(w, list.GetPoints())
+	}
+	err = w.Flush()
+	for _, place := range list.GetUnavailablePlaces() {
+		fmt.Fprintln(c.ErrOut, "Warning:", oneLine(place.GetMessage()))
+	}
+	return err
+}
+
+func printPoints(w io.Writer, list []*wherryv1.RestorePoint) {
+	printRow(w, "POINT", "AGE", "REASON", "WHERE", "DATA", "IMAGES")
+	for _, p := range list {
+		var places, data, images []string
+		for _, c := range p.GetCopies() {
+			places = append(places, placeOf(c))
+			data = append(data, dataName(c))
+			images = append(images, c.GetImages()...)
+		}
+		printRow(w, p.GetId(), report.Age(p.GetCreateTime()), pointReason(p), cmp.Or(distinct(places), "repository"),
+			cmp.Or(distinct(data), "<only objects>"), cmp.Or(distinct(images), "-"))
+	}
+}
+
+func printCopies(w io.Writer, list []*wherryv1.RestorePoint) {
+	printRow(w, "POINT", "CLAIM", "COPY", "TIME", "SIZE", "REASON", "WHERE", "IMAGES")
+	for _, p := range list {
+		for _, c := range p.GetCopies() {
+			name := c.GetSource()
+			place := placeOf(c)
+			if c.GetForm() == wherryv1.DataCopyForm_DATA_COPY_FORM_BACKUP {
+				name = c.GetId()
+				place += ", series " + c.GetSource()
+			}
+			printRow(w, p.GetId(), dataName(c), cmp.Or(name, "-"), localTime(c.GetCreateTime()), size(c.GetSizeBytes()), pointReason(p),
+				place, cmp.Or(distinct(c.GetImages()), "-"))
+		}
+	}
+}
+
+// distinct returns the different texts of a list, sorted and separated by commas.
+func distinct(texts []string) string {
+	return strings.Join(slices.Compact(slices.Sorted(slices.Values(texts))), ", ")
+}
+
+func dataName(c *wherryv1.DataCopy) string {
+	if c.GetInconsistent() {
+		return c.GetClaim() + " (not consistent)"
+	}
+	return c.GetClaim()
+}
+
+func placeOf(c *wherryv1.DataCopy) string {
+	if c.GetExpireTime() != nil {
+		return fmt.Sprintf("%s for %s", c.GetNode(), duration.ShortHumanDuration(max(time.Until(c.GetExpireTime().AsTime()), 0)))
+	}
+	return cmp.Or(c.GetNode(), "repository")
+}
+
+func pointReason(p *wherryv1.RestorePoint) string {
+	reason := strings.TrimPrefix(p.GetReason().String(), "RESTORE_POINT_REASON_")
+	reason = strings.ToLower(strings.ReplaceAll(reason, "_", " "))
+	if p.GetReason() == wherryv1.RestorePointReason_RESTORE_POINT_REASON_REQUESTED {
+		reason = "by hand"
+	}
+	if p.GetFormerNamespace() {
+		reason += " (former namespace)"
+	}
+	return reason
+}

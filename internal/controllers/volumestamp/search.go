@@ -1,0 +1,260 @@
+package volumestamp
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
+	"github.com/wherry-project/wherry/internal/reconcile"
+	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
+)
+
+const (
+	// answerTimeout is how long a node has to list its copies, and searchTimeout limits one round for all held volumes.
+	answerTimeout = 5 * time.Second
+	searchTimeout = 10 * time.Minute
+	// expectFor is how long after the leader's start a silent node that counts as ready holds up the claims of other nodes.
+	expectFor = time.Minute
+	// The intervals between two rounds: while a node is expected, and while a volume waits for a person or a node that is away.
+	expectingInterval = time.Second
+	waitingInterval   = 10 * time.Second
+)
+
+// searcher settles the data of held volumes. One round asks each node once, for all volumes.
+type searcher struct {
+	write   reconcile.Writer
+	events  reconcile.Recorder
+	nodes   Nodes
+	lineage Lineage
+	began   time.Time
+}
+
+// holdChanged returns the searcher's only key if an unsettled volume has changed.
+func holdChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
+	if e.New == nil {
+		return nil
+	}
+	if v, err := store.Decode[*volume](s, e.New); err != nil || !claims.HoldOf(v).Unsettled() {
+		return nil
+	}
+	return []reconcile.Key{{Name: "all"}}
+}
+
+func (c *searcher) reconcile(ctx context.Context, s *store.Snapshot, _ reconcile.Key) (time.Duration, error) {
+	volumes, err := store.List[*volume](s, volumesResource, "")
+	if err != nil {
+		return 0, err
+	}
+	held := slices.DeleteFunc(slices.Clone(volumes), func(v *volume) bool { return !claims.HoldOf(v).Unsettled() })
+	if len(held) == 0 {
+		return 0, nil
+	}
+	found, err := c.survey(ctx, s)
+	if err != nil {
+		return 0, err
+	}
+	var failed error
+	for _, v := range held {
+		failed = errors.Join(failed, apierr.IgnoreNotFound(c.settle(ctx, s, v, found)))
+	}
+	if len(found.Expected) > 0 {
+		return expectingInterval, failed
+	}
+	return waitingInterval, failed
+}
+
+// findings is the result of asking all nodes. Its Search has the fields that are the same for all volumes.
+type findings struct {
+	points.Search
+	answers map[string]volumedata.Answer
+}
+
+func (c *searcher) survey(ctx context.Context, s *store.Snapshot) (findings, error) {
+	lineage, err := c.lineage(s)
+	if err != nil {
+		return findings{}, err
+	}
+	nodes, err := store.List[*corev1.Node](s, "nodes", "")
+	if err != nil {
+		return findings{}, err
+	}
+	var clients []volumedata.Client
+	for _, n := range nodes {
+		clients = append(clients, volumedata.Client{Name: n.Name, Node: c.nodes.Client(n.Name)})
+	}
+	f := findings{answers: volumedata.Survey(ctx, clients, answerTimeout)}
+	f.Lineage = lineage
+	f.Exists = func(name string) bool { return findVolume(s, name) != nil }
+	now := time.Now()
+	for _, n := range nodes {
+		answer := f.answers[n.Name]
+		if answer.Err != nil {
+			f.Silent = append(f.Silent, n.Name)
+		}
+		if answer.Err != nil && placement.NodeReady(n) && now.Sub(c.began) < expectFor {
+			f.Expected = append(f.Expected, n.Name)
+		}
+		for _, report := range answer.Copies {
+			if verified, ok := points.Verified(lineage.Key, n.Name, report, now); ok {
+				f.Copies = append(f.Copies, verified)
+			}
+		}
+	}
+	return f, ctx.Err()
+}
+
+// settle takes the next step for a held volume.
+func (c *searcher) settle(ctx context.Context, s *store.Snapshot, v *volume, f findings) error {
+	claim, namespace := owner(s, v)
+	switch {
+	case claims.TransferOf(v).Active(), claim == nil && isLeaving(v):
+		return nil
+	case claim == nil, claims.Replicated(v), isAnswered(v):
+		return c.update(ctx, v, claims.WithHold(v, claims.Hold{}))
+	case isBeingReplaced(s, claim):
+		return nil
+	}
+	search := f.Search
+	search.Volume = v
+	search.NamespaceUID = namespace
+	search.HasData = slices.ContainsFunc(f.answers[claims.Home(v)].Copies, func(r points.Report) bool {
+		return r.Form == points.Volume && r.Handle == v.Name
+	})
+	verdict := points.Newest(search)
+	hold := claims.HoldOf(v)
+	if verdict.Action == points.Adopt && hold.Adopting { // once is enough to know that it does not work
+		verdict = points.Verdict{Action: points.Ask, Why: "its newest data could not be brought back", Choices: verdict.Choices}
+	}
+	switch verdict.Action {
+	case points.Keep:
+		return c.update(ctx, v, settled(v, verdict.Copy, f.Key))
+	case points.Adopt:
+		return c.adopt(ctx, v, claim, verdict.Copy)
+	case points.Ask:
+		hold.Reason = claims.Choosing
+	default:
+		hold.Reason = claims.Searching
+	}
+	hold.Nodes = verdict.Nodes
+	hold.Why = verdict.Why
+	hold.Choices = verdict.Choices
+	return c.update(ctx, v, claims.WithHold(v, hold))
+}
+
+// isLeaving reports whether the node is about to trash the data of a volume without a claim. The hold stays, so that they keep
+// their stamp.
+func isLeaving(v *volume) bool {
+	return v.Spec.ClaimRef != nil && v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete &&
+		v.Status.Phase != corev1.VolumeBound
+}
+
+// isBeingReplaced reports whether an undelete is about to give the claim's name another volume.
+func isBeingReplaced(s *store.Snapshot, claim *corev1.PersistentVolumeClaim) bool {
+	return len(reconcile.KeysWhere(s, volumesResource, func(v *volume) bool {
+		t := claims.TransferOf(v)
+		return t.Active() && t.Replaces == claim.UID
+	})) > 0
+}
+
+func (c *searcher) update(ctx context.Context, v, next *volume) error {
+	if reflect.DeepEqual(v.Annotations, next.Annotations) {
+		return nil
+	}
+	_, err := c.write.Update(ctx, next)
+	return err
+}
+
+// settled returns a copy of v that continues with its present data, whose stamp is that of present if they have one. If other images
+// have run on the data than the state knows, the state's pods may be of an older version.
+func settled(v *volume, present points.Copy, key []byte) *volume {
+	known, _ := claims.StampOf(key, v)
+	hold := claims.Hold{Transfer: claims.TransferOf(v).ID, Images: claims.HoldOf(v).Images}
+	if present.Stamp != "" && !slices.Equal(present.Images, known.Images) {
+		hold.Images = present.Images
+	}
+	if len(hold.Images) > 0 {
+		hold.Reason = claims.OtherVersion
+	}
+	next := claims.WithHold(v, hold)
+	if stamp, signed := claims.VerifyStamp(key, present.Stamp); signed {
+		if claims.Chosen(v) { // the state's last transfer has not replaced what these images have written
+			stamp.Origin = hold.Transfer
+		}
+		metav1.SetMetaDataAnnotation(&next.ObjectMeta, claims.StampAnnotation, stamp.Sign(key))
+	}
+	return next
+}
+
+// adopt requests the undelete that gives a claim its newest data. The volume stays held, and a later round finds the data in place.
+func (c *searcher) adopt(ctx context.Context, v *volume, claim *corev1.PersistentVolumeClaim, newest points.Copy) error {
+	request := claims.Transfer{Kind: claims.Undelete, Trash: newest.Form == points.Trash, Evict: true}
+	target := v
+	if newest.Handle != v.Name {
+		template := claims.Template(claim)
+		template.OwnerReferences = claim.OwnerReferences
+		template.Spec.VolumeName = newest.Handle
+		request.Replaces = claim.UID
+		request.Claim = &corev1.PersistentVolumeClaimTemplate{ObjectMeta: template.ObjectMeta, Spec: template.Spec}
+		target = successor(v, template, newest)
+	}
+	next, err := claims.Begin(target, newest.Node, request)
+	if err != nil {
+		return err
+	}
+	hold := claims.Hold{Reason: claims.Searching, Transfer: claims.TransferOf(next).ID, Adopting: true, Images: claims.HoldOf(v).Images}
+	next = claims.WithHold(next, hold)
+	if target == v {
+		_, err = c.write.Update(ctx, next)
+	} else {
+		err = c.replace(ctx, v, next)
+	}
+	if err != nil {
+		return fmt.Errorf("give claim %s/%s its newest data: %w", claim.Namespace, claim.Name, err)
+	}
+	c.events.Event(claim, corev1.EventTypeNormal, "NewerDataFound", fmt.Sprintf(
+		"node %s has newer data than the cluster's state knows: the claim gets volume %s there", newest.Node, newest.Handle))
+	return nil
+}
+
+// replace creates the volume that takes the place of v. It then notes the attempt in v, so that an undelete that fails and removes
+// its volume is not repeated for ever.
+func (c *searcher) replace(ctx context.Context, v, next *volume) error {
+	if _, err := c.write.Create(ctx, next); err != nil {
+		return err
+	}
+	hold := claims.HoldOf(v)
+	hold.Adopting = true
+	return c.update(ctx, v, claims.WithHold(v, hold))
+}
+
+// successor returns a volume like v for data with another name. It has the stamp of v, with which the data are compared later.
+func successor(v *volume, claim *corev1.PersistentVolumeClaim, data points.Copy) *volume {
+	class := &storagev1.StorageClass{
+		ObjectMeta:    metav1.ObjectMeta{Name: v.Spec.StorageClassName},
+		ReclaimPolicy: &v.Spec.PersistentVolumeReclaimPolicy,
+		MountOptions:  v.Spec.MountOptions,
+	}
+	next := claims.LocalVolume(data.Handle, claim, class, data.Node)
+	next.Spec.Capacity = maps.Clone(v.Spec.Capacity)
+	if data.Capacity > claims.Bytes(v.Spec.Capacity.Storage()) {
+		next.Spec.Capacity[corev1.ResourceStorage] = *resource.NewQuantity(data.Capacity, resource.BinarySI)
+	}
+	if stamp := v.Annotations[claims.StampAnnotation]; stamp != "" {
+		next.Annotations[claims.StampAnnotation] = stamp
+	}
+	return next
+}

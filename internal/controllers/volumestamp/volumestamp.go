@@ -1,0 +1,211 @@
+// Package volumestamp signs the descriptions of local volumes, and uses them to find each claim's newest data after the state was
+// restored or taken over.
+//
+// Invariants: a volume gets a stamp only while it is bound and no transfer is active, so half-written data never look newest. A
+// held volume keeps its stamp until its data are settled. Nothing here removes data: a claim gets other data by an undelete.
+package volumestamp
+
+import (
+	"context"
+	"reflect"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/gen/internalv1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/reconcile"
+	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
+)
+
+// Identity declares the controller's name, user, Event source and rights. A transfer needs the rights for what it asks.
+var Identity = reconcile.NewIdentity("volume-stamp").
+	Allow("create update", "", volumesResource).
+	Allow("create update delete", "", claimsResource).
+	Allow("create", "", "pods/eviction nodes/proxy").
+	Events("volume-stamp-controller")
+
+const (
+	volumesResource = "persistentvolumes"
+	claimsResource  = "persistentvolumeclaims"
+)
+
+type volume = corev1.PersistentVolume
+
+// Nodes connects to the nodes. dispatch.Server provides it.
+type Nodes interface {
+	Client(node string) internalv1.NodeClient
+}
+
+// Lineage returns what a state knows about its past.
+type Lineage func(*store.Snapshot) (points.Lineage, error)
+
+// New returns the controller that signs, and the controller that searches.
+func New(w reconcile.Writer, events reconcile.Recorder, nodes Nodes, lineage Lineage) []reconcile.Controller {
+	sign := signer{write: w, lineage: lineage}
+	search := &searcher{write: w, events: events, nodes: nodes, lineage: lineage, began: time.Now()}
+	return []reconcile.Controller{
+		{
+			Name:      Identity.Name,
+			Reconcile: sign.reconcile,
+			Inputs:    []reconcile.Input{{Resource: volumesResource}, {Resource: "pods", Keys: podChanged}},
+		},
+		{
+			Name:      "volume-search",
+			Reconcile: search.reconcile,
+			Timeout:   searchTimeout,
+			Inputs:    []reconcile.Input{{Resource: volumesResource, Keys: holdChanged}},
+		},
+	}
+}
+
+// podChanged returns the volumes of a pod that is, or was, on a node.
+func podChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
+	onNode := func(r *api.Record) bool { return r != nil && r.Index.Fields.Get("spec.nodeName") != "" }
+	if !onNode(e.Old) && !onNode(e.New) {
+		return nil
+	}
+	r := e.New
+	if r == nil {
+		r = e.Old
+	}
+	pod, err := store.Decode[*corev1.Pod](s, r)
+	if err != nil {
+		return nil
+	}
+	var keys []reconcile.Key
+	for _, use := range claims.OfPod(pod) {
+		if claim := findClaim(s, pod.Namespace, use.Claim); claim != nil {
+			if v := claims.VolumeIn(claim, func(name string) *volume { return findVolume(s, name) }); v != nil {
+				keys = append(keys, reconcile.Key{Name: v.Name})
+			}
+		}
+	}
+	return keys
+}
+
+func findVolume(s *store.Snapshot, name string) *volume {
+	v, _ := s.Lookup(api.Key{Resource: volumesResource, Name: name}).(*volume)
+	return v
+}
+
+func findClaim(s *store.Snapshot, namespace, name string) *corev1.PersistentVolumeClaim {
+	claim, _ := s.Lookup(api.Key{Resource: claimsResource, Namespace: namespace, Name: name}).(*corev1.PersistentVolumeClaim)
+	return claim
+}
+
+// owner returns the claim whose data a local volume keeps, and the UID of its namespace. The claim is nil if there is none, or if it
+// ends with its pod.
+func owner(s *store.Snapshot, v *volume) (*corev1.PersistentVolumeClaim, types.UID) {
+	claim := claims.ClaimOf(v, func(namespace, name string) *corev1.PersistentVolumeClaim { return findClaim(s, namespace, name) })
+	if claim == nil || claims.Handle(v) != v.Name || claims.ForPod(claim) {
+		return nil, ""
+	}
+	namespace := s.Lookup(api.Key{Resource: "namespaces", Name: claim.Namespace})
+	if namespace == nil {
+		return nil, ""
+	}
+	return claim, namespace.GetUID()
+}
+
+// signer keeps the stamps of volumes current.
+type signer struct {
+	write   reconcile.Writer
+	lineage Lineage
+}
+
+func (c signer) reconcile(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
+	v := findVolume(s, key.Name)
+	if v == nil || claims.TransferOf(v).Active() || claims.HoldOf(v).Unsettled() {
+		return 0, nil
+	}
+	claim, namespace := owner(s, v)
+	if claim == nil {
+		return 0, nil
+	}
+	lineage, err := c.lineage(s)
+	if err != nil || len(lineage.Key) == 0 {
+		return 0, err
+	}
+	next := signed(v, observation{lineage: lineage, revision: s.Revision(), namespace: namespace, pods: usersOf(s, v)})
+	if reflect.DeepEqual(next.Annotations, v.Annotations) {
+		return 0, nil
+	}
+	_, err = c.write.Update(ctx, next)
+	return 0, apierr.IgnoreNotFound(err)
+}
+
+// usersOf returns the unfinished pods on the volume's node that use the volume.
+func usersOf(s *store.Snapshot, v *volume) []*corev1.Pod {
+	var pods []*corev1.Pod
+	for r := range s.ByField("pods", "spec.nodeName", claims.Home(v)) {
+		if r.Namespace != v.Spec.ClaimRef.Namespace {
+			continue
+		}
+		if pod, err := store.Decode[*corev1.Pod](s, r); err == nil && !podstate.Done(pod) && claims.Uses(pod, v) {
+			pods = append(pods, pod)
+		}
+	}
+	return pods
+}
+
+// observation is what a stamp depends on, besides its volume.
+type observation struct {
+	lineage   points.Lineage
+	revision  uint64
+	namespace types.UID
+	pods      []*corev1.Pod
+}
+
+// signed returns a copy of a settled volume with a current stamp, and without a hold that is no longer needed.
+func signed(v *volume, o observation) *volume {
+	ref := v.Spec.ClaimRef
+	next := v.DeepCopy()
+	admitted := slices.DeleteFunc(slices.Clone(o.pods), func(pod *corev1.Pod) bool { return len(claims.NewerImages(v, pod)) > 0 })
+	// Without any pod, the next pod may still be of the older version.
+	allAdmitted := len(admitted) > 0 && len(admitted) == len(o.pods)
+	if allAdmitted || isAnswered(v) {
+		next = claims.WithHold(v, claims.Hold{})
+		admitted = o.pods
+	}
+	var running []string
+	for _, pod := range admitted {
+		running = append(running, claims.ImagesOn(ref.Name, pod)...)
+	}
+	former, _ := claims.StampOf(o.lineage.Key, v)
+	stamp := former
+	stamp.Namespace = ref.Namespace
+	stamp.NamespaceUID = o.namespace
+	stamp.Claim = ref.Name
+	stamp.ClaimUID = ref.UID
+	stamp.Volume = v.Name
+	stamp.Node = claims.Home(v)
+	stamp.Replicated = claims.Replicated(v)
+	if t := claims.TransferOf(v); claims.Chosen(v) && t.ID != former.Origin {
+		stamp.Origin = t.ID
+		stamp.Images = nil // they have run on other data
+	}
+	stamp.Images = claims.MergeImages(stamp.Images, running)
+	if former.Line != o.lineage.Rewound {
+		stamp.Line = o.lineage.Rewound
+		stamp.Base = former.Generation
+	}
+	if stamp.Sign(o.lineage.Key) != v.Annotations[claims.StampAnnotation] {
+		stamp.Generation = max(o.revision, o.lineage.Rewound, former.Generation+1)
+		metav1.SetMetaDataAnnotation(&next.ObjectMeta, claims.StampAnnotation, stamp.Sign(o.lineage.Key))
+	}
+	return next
+}
+
+// isAnswered reports whether a person has given a held volume other data.
+func isAnswered(v *volume) bool {
+	t := claims.TransferOf(v)
+	return claims.Chosen(v) && t.State == claims.Done && t.ID != claims.HoldOf(v).Transfer
+}

@@ -1,0 +1,62 @@
+// Package fakedisks stands in for nodes that list the copies on their disks.
+package fakedisks
+
+import (
+	"context"
+	"io"
+
+	"google.golang.org/grpc"
+
+	"github.com/wherry-project/wherry/gen/internalv1"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// Disk is one node.
+type Disk struct {
+	internalv1.NodeClient
+
+	Copies []*internalv1.ListCopiesResponse
+	// Away makes calls fail at once, and Hangs makes them wait until their context ends.
+	Away, Hangs bool
+}
+
+// ListCopies implements internalv1.NodeClient.
+func (d *Disk) ListCopies(
+	ctx context.Context, _ *internalv1.ListCopiesRequest, _ ...grpc.CallOption,
+) (grpc.ServerStreamingClient[internalv1.ListCopiesResponse], error) {
+	switch {
+	case d.Away:
+		return nil, apierr.Unavailable("no session")
+	case d.Hangs:
+		<-ctx.Done()
+		return nil, ctx.Err()
+	default:
+		return &stream{left: d.Copies}, nil
+	}
+}
+
+type stream struct {
+	grpc.ClientStream
+	left []*internalv1.ListCopiesResponse
+}
+
+func (s *stream) Recv() (*internalv1.ListCopiesResponse, error) {
+	if len(s.left) == 0 {
+		return nil, io.EOF
+	}
+	next := s.left[0]
+	s.left = s.left[1:]
+	return next, nil
+}
+
+// Nodes has the disks by the names of their nodes. Do not change it during a call.
+type Nodes map[string]*Disk
+
+// Client returns the client of a node.
+func (n Nodes) Client(node string) internalv1.NodeClient { return n[node] }
+
+// ClientFor is like Client.
+func (n Nodes) ClientFor(node, _ string) internalv1.NodeClient { return n[node] }
+
+// Responsive reports whether a node is not away.
+func (n Nodes) Responsive(node string) bool { return n[node] != nil && !n[node].Away }

@@ -1,0 +1,151 @@
+package claims
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// StampAnnotation says whose data a local volume has, on which node and in which generation, with the control plane's signature.
+// The node keeps it beside the data.
+const StampAnnotation = LocalDriver + "/stamp"
+
+// stampFormat is the format of stamps.
+const stampFormat = 1
+
+// Limits of Stamp.Images: the number of entries, and the bytes of each.
+const (
+	maxImages     = 16
+	maxImageEntry = 512
+)
+
+// Stamp describes the data of a volume. Only the control plane can sign it, so a node can neither give data to a namespace
+// nor make them look newer. A stamp proves nothing about the content.
+type Stamp struct {
+	Format       int       `json:"format"`
+	Namespace    string    `json:"namespace"`
+	NamespaceUID types.UID `json:"namespaceUID"`
+	Claim        string    `json:"claim"`
+	ClaimUID     types.UID `json:"claimUID"`
+	Volume       string    `json:"volume"`
+	Node         string    `json:"node"`
+	Replicated   bool      `json:"replicated,omitempty"`
+	// Origin is the ID of the last transfer that has given the volume its data.
+	Origin string `json:"origin,omitempty"`
+	// Images has the containers that last ran on the data, sorted, as CONTAINER=IMAGE.
+	Images []string `json:"images,omitempty"`
+	Descent
+}
+
+// Descent orders the data of a claim without a clock.
+type Descent struct {
+	// Generation is the store's revision at the signing. Revisions continue to grow after a restore of the state.
+	Generation uint64 `json:"generation,omitempty"`
+	// Line is the revision of the last restore of the state, recovery or takeover before the signing, or 0. Base is the
+	// generation with which the volume has continued afterwards, or 0 if the volume is younger.
+	Line uint64 `json:"line,omitempty"`
+	Base uint64 `json:"base,omitempty"`
+}
+
+// Follows reports whether d is the same as earlier, or comes after it on one line of descent. Otherwise each of the two may
+// have writes that the other lacks.
+func (d Descent) Follows(earlier Descent) bool {
+	skipped := d.Base < earlier.Generation && earlier.Generation < d.Line
+	return earlier.Generation <= d.Generation && !skipped
+}
+
+// Sign returns the stamp as the value of StampAnnotation.
+func (s Stamp) Sign(key []byte) string {
+	s.Format = stampFormat
+	text, _ := json.Marshal(s) // strings and numbers always marshal
+	return signature(key, string(text)) + " " + string(text)
+}
+
+func signature(key []byte, text string) string {
+	mac := hmac.New(sha256.New, key)
+	mac.Write([]byte(text))
+	return hex.EncodeToString(mac.Sum(nil))
+}
+
+// VerifyStamp returns the stamp in a text, and reports whether it was signed with the key.
+func VerifyStamp(key []byte, signed string) (Stamp, bool) {
+	claimed, text, _ := strings.Cut(signed, " ")
+	if len(key) == 0 || !hmac.Equal([]byte(claimed), []byte(signature(key, text))) {
+		return Stamp{}, false
+	}
+	var s Stamp
+	if err := json.Unmarshal([]byte(text), &s); err != nil || s.Format != stampFormat {
+		return Stamp{}, false
+	}
+	return s, true
+}
+
+// StampOf is VerifyStamp for the stamp of a volume.
+func StampOf(key []byte, v *corev1.PersistentVolume) (Stamp, bool) {
+	return VerifyStamp(key, v.Annotations[StampAnnotation])
+}
+
+// ImagesOn returns the containers of a pod that mount a claim, as in Stamp.Images.
+func ImagesOn(claim string, pod *corev1.Pod) []string {
+	ofClaim := func(m corev1.VolumeMount) bool {
+		return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == m.Name && Of(pod, &v) == claim })
+	}
+	var images []string
+	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
+		if entry := c.Name + "=" + c.Image; len(entry) <= maxImageEntry && slices.ContainsFunc(c.VolumeMounts, ofClaim) {
+			images = append(images, entry)
+		}
+	}
+	return images
+}
+
+// SplitImage returns the parts of an entry of Stamp.Images.
+func SplitImage(entry string) (container, image string) {
+	container, image, _ = strings.Cut(entry, "=")
+	return container, image
+}
+
+// MergeImages returns the images of a stamp after the present containers have run. The entries of other containers stay while
+// there is room, because their workloads may only have paused.
+func MergeImages(former, present []string) []string {
+	merged := slices.Compact(slices.Sorted(slices.Values(present)))
+	for _, entry := range former {
+		if len(sameContainer(present, entry)) == 0 {
+			merged = append(merged, entry)
+		}
+	}
+	merged = merged[:min(len(merged), maxImages)]
+	slices.Sort(merged)
+	return merged
+}
+
+// OtherImages returns the entries of last whose containers have another image in wanted.
+func OtherImages(last, wanted []string) []string {
+	var other []string
+	for _, entry := range wanted {
+		if ran := sameContainer(last, entry); !slices.Contains(ran, entry) {
+			other = append(other, ran...)
+		}
+	}
+	return other
+}
+
+// sameContainer returns the entries for the container of entry.
+func sameContainer(entries []string, entry string) []string {
+	container, _ := SplitImage(entry)
+	return slices.DeleteFunc(slices.Clone(entries), func(other string) bool { return !strings.HasPrefix(other, container+"=") })
+}
+
+// StampedClaim returns the claim's name in the stamp of a volume, without verifying it. It is for the nodes, which lack the key.
+func StampedClaim(v *corev1.PersistentVolume) string {
+	_, text, _ := strings.Cut(v.Annotations[StampAnnotation], " ")
+	var s Stamp
+	_ = json.Unmarshal([]byte(text), &s) // the name is empty if there is no stamp
+	return s.Claim
+}

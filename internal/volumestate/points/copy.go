@@ -1,0 +1,152 @@
+// Package points has the rules for restore points: which copies of data count, which of them form one moment of an application,
+// and which copy is a claim's newest. Its functions are pure; docs/restore-points.md says who calls them.
+package points
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+)
+
+// Form says how a copy is stored.
+type Form string
+
+// The forms.
+const (
+	Volume   Form = "volume" // on a node, outside the trash
+	Trash    Form = "trash"
+	Snapshot Form = "snapshot"
+	Backup   Form = "backup"
+)
+
+// Reason says why a copy exists.
+type Reason string
+
+// The reasons.
+const (
+	Scheduled     Reason = "scheduled"
+	Requested     Reason = "by hand"
+	BeforeUpdate  Reason = "before update"
+	BeforeRestore Reason = "before restore"
+	BeforeMove    Reason = "before move"
+	Deleted       Reason = "deleted"
+	Unclaimed     Reason = "unclaimed"
+)
+
+// Copy is a copy of the data of a claim.
+type Copy struct {
+	ID           string
+	Namespace    string
+	NamespaceUID types.UID
+	Claim        string
+
+	Form   Form
+	Reason Reason
+	// Node has the copy or, for a backup, has had the volume.
+	Node string
+	// Handle is the name of the volume or the snapshot on its node, or of the backup's series.
+	Handle string
+	// Snapshot is the name of the VolumeSnapshot, if the state has one.
+	Snapshot string
+	// Batch is the same for the copies that were asked for together. Without a batch, only their times connect copies.
+	Batch string
+
+	// Time is the moment that the copy shows. For a copy on a node it is the node's word, so Descent counts more.
+	Time time.Time
+	claims.Descent
+	Images []string
+	// Bytes is the space that the data take, and Capacity the size of their volume.
+	Bytes, Capacity          int64
+	Inconsistent, Replicated bool
+	// Stamp is the signed description of a copy on a node.
+	Stamp string
+}
+
+// Superseded reports whether the claim has lived on with other data.
+func (c Copy) Superseded() bool { return c.Reason == BeforeRestore || c.Reason == BeforeMove }
+
+// final reports whether the copy is the last state of its generation.
+func (c Copy) final() bool { return c.Form == Volume || c.Form == Trash }
+
+// Compare orders two copies of one claim, the older first.
+func Compare(a, b Copy) int {
+	switch {
+	case a.Generation == 0 || b.Generation == 0:
+	case a.Generation != b.Generation:
+		return cmp.Compare(a.Generation, b.Generation)
+	case a.final() && !b.final():
+		return 1
+	case b.final() && !a.final():
+		return -1
+	}
+	return a.Time.Compare(b.Time)
+}
+
+// Report is what a node says about data on its disk. None of it is trusted.
+type Report struct {
+	Form   Form
+	Handle string
+	Stamp  string
+	// Suffix is one of the suffixes of package claims, if the volume has lived on without these data.
+	Suffix          string
+	Time            time.Time
+	Bytes, Capacity int64
+}
+
+// Verified returns the copy in a node's report, and reports whether the control plane has signed it for that node and volume.
+func Verified(key []byte, node string, r Report, now time.Time) (Copy, bool) {
+	stamp, signed := claims.VerifyStamp(key, r.Stamp)
+	renamed := strings.HasPrefix(r.Handle, stamp.Volume+"-") // by the trash
+	ofVolume := r.Form == Snapshot || r.Handle == stamp.Volume || renamed
+	if !signed || stamp.Node != node || !ofVolume {
+		return Copy{}, false
+	}
+	c := Copy{
+		ID:           IDOf(node, r.Form, r.Handle),
+		Namespace:    stamp.Namespace,
+		NamespaceUID: stamp.NamespaceUID,
+		Claim:        stamp.Claim,
+		Form:         r.Form,
+		Reason:       reasonOf(r),
+		Node:         node,
+		Handle:       r.Handle,
+		Time:         r.Time,
+		Descent:      stamp.Descent,
+		Images:       stamp.Images,
+		Bytes:        r.Bytes,
+		Capacity:     r.Capacity,
+		Replicated:   stamp.Replicated,
+		Stamp:        r.Stamp,
+	}
+	if c.Time.After(now) {
+		c.Time = now
+	}
+	return c, true
+}
+
+func reasonOf(r Report) Reason {
+	switch {
+	case r.Form == Snapshot:
+		return Unclaimed // unless the state has its VolumeSnapshot
+	case r.Suffix == claims.ReplacedSuffix:
+		return BeforeRestore
+	case r.Suffix != "":
+		return BeforeMove
+	case r.Form == Trash:
+		return Deleted
+	default:
+		return Unclaimed
+	}
+}
+
+// IDOf returns the ID of a copy on a node. It looks like the ID of a backup.
+func IDOf(node string, form Form, handle string) string {
+	sum := sha256.Sum256([]byte(node + "/" + string(form) + "/" + handle))
+	return hex.EncodeToString(sum[:4])
+}
