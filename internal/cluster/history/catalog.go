@@ -53,13 +53,23 @@ func (c catalog) points() ([]points.Point, error) {
 	if err != nil {
 		return nil, err
 	}
+	known := byID(copies)
 	for _, found := range c.onNodes {
-		sameCopy := func(known points.Copy) bool { return known.ID == found.ID }
-		if !slices.ContainsFunc(copies, sameCopy) && !c.isInUse(found) {
+		if _, repeated := known[found.ID]; !repeated && !c.isInUse(found) {
+			known[found.ID] = found
 			copies = append(copies, found)
 		}
 	}
 	return points.Group(append(copies, c.backedUp()...), c.states()), nil
+}
+
+// byID returns the first copy with each ID.
+func byID(copies []points.Copy) map[string]points.Copy {
+	found := map[string]points.Copy{}
+	for _, c := range slices.Backward(copies) {
+		found[c.ID] = c
+	}
+	return found
 }
 
 // isInUse reports whether a copy is the present data of a claim, or is about to be.
@@ -82,6 +92,7 @@ func (c catalog) snapshots() ([]points.Copy, error) {
 	if err != nil || c.present == nil {
 		return nil, err
 	}
+	onNodes := byID(c.onNodes)
 	var copies []points.Copy
 	for _, snapshot := range list {
 		data, err := snapshots.Find(c.snap, c.namespace, snapshot.Name)
@@ -89,10 +100,7 @@ func (c catalog) snapshots() ([]points.Copy, error) {
 			continue
 		}
 		id := points.IDOf(data.Node, points.Snapshot, data.ID)
-		var described points.Copy
-		if i := slices.IndexFunc(c.onNodes, func(found points.Copy) bool { return found.ID == id }); i >= 0 {
-			described = c.onNodes[i]
-		}
+		described := onNodes[id]
 		next := points.Copy{
 			ID:           id,
 			Namespace:    c.namespace,

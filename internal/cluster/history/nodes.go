@@ -98,10 +98,5 @@ func (h *holdings) record(node string, answer volumedata.Answer, key []byte, now
 		return
 	}
 	h.listed = now
-	h.copies = nil
-	for _, report := range answer.Copies {
-		if verified, ok := points.Verified(key, node, report, now); ok {
-			h.copies = append(h.copies, verified)
-		}
-	}
+	h.copies = points.Verified(key, node, answer.Copies, now)
 }

@@ -1,12 +1,14 @@
 package volumestamp
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"reflect"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -30,8 +32,10 @@ const (
 	// expectFor is how long after the leader's start a silent node that counts as ready holds up the claims of other nodes.
 	expectFor = time.Minute
 	// The intervals between two rounds: while a node is expected, and while a volume waits for a person or a node that is away.
+	// The second doubles up to longestInterval while nothing changes.
 	expectingInterval = time.Second
 	waitingInterval   = 10 * time.Second
+	longestInterval   = 2 * time.Minute
 )
 
 // searcher settles the data of held volumes. One round asks each node once, for all volumes.
@@ -41,17 +45,37 @@ type searcher struct {
 	nodes   Nodes
 	lineage Lineage
 	began   time.Time
+	// interval is the last wait between two rounds, and woken means that a node or a held volume has changed since.
+	interval time.Duration
+	woken    atomic.Bool
 }
 
-// holdChanged returns the searcher's only key if an unsettled volume has changed.
-func holdChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
-	if e.New == nil {
-		return nil
-	}
-	if v, err := store.Decode[*volume](s, e.New); err != nil || !claims.HoldOf(v).Unsettled() {
-		return nil
-	}
+// wake returns the searcher's only key, and ends its back-off.
+func (c *searcher) wake() []reconcile.Key {
+	c.woken.Store(true)
 	return []reconcile.Key{{Name: "all"}}
+}
+
+// holdChanged wakes the searcher if an unsettled volume has changed or is gone.
+func (c *searcher) holdChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
+	if v, err := store.Decode[*volume](s, cmp.Or(e.New, e.Old)); err != nil || !claims.HoldOf(v).Unsettled() {
+		return nil
+	}
+	return c.wake()
+}
+
+// nodeChanged wakes the searcher if a node has joined or left, or if one of its conditions has another status.
+func (c *searcher) nodeChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
+	if e.Old == nil || e.New == nil {
+		return c.wake()
+	}
+	before, errBefore := store.Decode[*corev1.Node](s, e.Old)
+	after, errAfter := store.Decode[*corev1.Node](s, e.New)
+	same := func(a, b corev1.NodeCondition) bool { return a.Type == b.Type && a.Status == b.Status }
+	if errBefore == nil && errAfter == nil && slices.EqualFunc(before.Status.Conditions, after.Status.Conditions, same) {
+		return nil
+	}
+	return c.wake()
 }
 
 func (c *searcher) reconcile(ctx context.Context, s *store.Snapshot, _ reconcile.Key) (time.Duration, error) {
@@ -74,7 +98,11 @@ func (c *searcher) reconcile(ctx context.Context, s *store.Snapshot, _ reconcile
 	if len(found.Expected) > 0 {
 		return expectingInterval, failed
 	}
-	return waitingInterval, failed
+	if c.woken.Swap(false) {
+		c.interval = 0
+	}
+	c.interval = min(max(2*c.interval, waitingInterval), longestInterval)
+	return c.interval, failed
 }
 
 // findings is the result of asking all nodes. Its Search has the fields that are the same for all volumes.
@@ -108,11 +136,7 @@ func (c *searcher) survey(ctx context.Context, s *store.Snapshot) (findings, err
 		if answer.Err != nil && placement.NodeReady(n) && now.Sub(c.began) < expectFor {
 			f.Expected = append(f.Expected, n.Name)
 		}
-		for _, report := range answer.Copies {
-			if verified, ok := points.Verified(lineage.Key, n.Name, report, now); ok {
-				f.Copies = append(f.Copies, verified)
-			}
-		}
+		f.Copies = append(f.Copies, points.Verified(lineage.Key, n.Name, answer.Copies, now)...)
 	}
 	return f, ctx.Err()
 }
@@ -143,7 +167,7 @@ func (c *searcher) settle(ctx context.Context, s *store.Snapshot, v *volume, f f
 	case points.Keep:
 		return c.update(ctx, v, settled(v, verdict.Copy, f.Key))
 	case points.Adopt:
-		return c.adopt(ctx, v, claim, verdict.Copy)
+		return c.adopt(ctx, search, claim, verdict.Copy)
 	case points.Ask:
 		hold.Reason = claims.Choosing
 	default:
@@ -183,8 +207,8 @@ func (c *searcher) update(ctx context.Context, v, next *volume) error {
 func settled(v *volume, present points.Copy, key []byte) *volume {
 	known, _ := claims.StampOf(key, v)
 	hold := claims.Hold{Transfer: claims.TransferOf(v).ID, Images: claims.HoldOf(v).Images}
-	if present.Stamp != "" && !slices.Equal(present.Images, known.Images) {
-		hold.Images = present.Images
+	if present.Stamp != "" {
+		hold.Images = claims.MergeImages(hold.Images, claims.ChangedImages(known.Images, present.Images))
 	}
 	if len(hold.Images) > 0 {
 		hold.Reason = claims.OtherVersion
@@ -200,7 +224,8 @@ func settled(v *volume, present points.Copy, key []byte) *volume {
 }
 
 // adopt requests the undelete that gives a claim its newest data. The volume stays held, and a later round finds the data in place.
-func (c *searcher) adopt(ctx context.Context, v *volume, claim *corev1.PersistentVolumeClaim, newest points.Copy) error {
+func (c *searcher) adopt(ctx context.Context, search points.Search, claim *corev1.PersistentVolumeClaim, newest points.Copy) error {
+	v := search.Volume
 	request := claims.Transfer{Kind: claims.Undelete, Trash: newest.Form == points.Trash, Evict: true}
 	target := v
 	if newest.Handle != v.Name {
@@ -220,7 +245,7 @@ func (c *searcher) adopt(ctx context.Context, v *volume, claim *corev1.Persisten
 	if target == v {
 		_, err = c.write.Update(ctx, next)
 	} else {
-		err = c.replace(ctx, v, next)
+		err = c.replace(ctx, v, next, search.HasData)
 	}
 	if err != nil {
 		return fmt.Errorf("give claim %s/%s its newest data: %w", claim.Namespace, claim.Name, err)
@@ -231,8 +256,17 @@ func (c *searcher) adopt(ctx context.Context, v *volume, claim *corev1.Persisten
 }
 
 // replace creates the volume that takes the place of v. It then notes the attempt in v, so that an undelete that fails and removes
-// its volume is not repeated for ever.
-func (c *searcher) replace(ctx context.Context, v, next *volume) error {
+// its volume is not repeated for ever. Data of v are retained: the state may have lost that a person has asked for that.
+func (c *searcher) replace(ctx context.Context, v, next *volume, hasData bool) error {
+	if hasData && v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimRetain {
+		retained := v.DeepCopy()
+		retained.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
+		written, err := c.write.Update(ctx, retained)
+		if err != nil {
+			return err
+		}
+		v = written.(*volume)
+	}
 	if _, err := c.write.Create(ctx, next); err != nil {
 		return err
 	}

@@ -61,7 +61,10 @@ func New(w reconcile.Writer, events reconcile.Recorder, nodes Nodes, lineage Lin
 			Name:      "volume-search",
 			Reconcile: search.reconcile,
 			Timeout:   searchTimeout,
-			Inputs:    []reconcile.Input{{Resource: volumesResource, Keys: holdChanged}},
+			Inputs: []reconcile.Input{
+				{Resource: volumesResource, Keys: search.holdChanged},
+				{Resource: "nodes", Keys: search.nodeChanged},
+			},
 		},
 	}
 }
@@ -169,15 +172,21 @@ func signed(v *volume, o observation) *volume {
 	ref := v.Spec.ClaimRef
 	next := v.DeepCopy()
 	admitted := slices.DeleteFunc(slices.Clone(o.pods), func(pod *corev1.Pod) bool { return len(claims.NewerImages(v, pod)) > 0 })
-	// Without any pod, the next pod may still be of the older version.
-	allAdmitted := len(admitted) > 0 && len(admitted) == len(o.pods)
-	if allAdmitted || isAnswered(v) {
+	if isAnswered(v) {
 		next = claims.WithHold(v, claims.Hold{})
 		admitted = o.pods
 	}
 	var running []string
 	for _, pod := range admitted {
 		running = append(running, claims.ImagesOn(ref.Name, pod)...)
+	}
+	if hold := claims.HoldOf(next); len(admitted) == len(o.pods) {
+		// The next pod of a container that does not run now may still be of the older version.
+		hold.Images = claims.WithoutContainers(hold.Images, running)
+		if len(hold.Images) == 0 {
+			hold = claims.Hold{}
+		}
+		next = claims.WithHold(next, hold)
 	}
 	former, _ := claims.StampOf(o.lineage.Key, v)
 	stamp := former

@@ -106,6 +106,11 @@ func (b *bed) round() {
 // runs replaces the pod on n1 that uses the claim.
 func (b *bed) runs(image string) *corev1.Pod {
 	b.Helper()
+	return b.runsAs("c", image)
+}
+
+func (b *bed) runsAs(container, image string) *corev1.Pod {
+	b.Helper()
 	if key := (api.Key{Resource: "pods", Namespace: "default", Name: "app"}); b.snapshot().Lookup(key) != nil {
 		b.no(b.admin.Delete(b.Context(), key, *metav1.NewDeleteOptions(0)))
 	}
@@ -113,7 +118,8 @@ func (b *bed) runs(image string) *corev1.Pod {
 	pod.Spec.NodeName = "n1"
 	pod.Spec.Volumes = []corev1.Volume{{Name: "v"}}
 	pod.Spec.Volumes[0].PersistentVolumeClaim = &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}
-	pod.Spec.Containers = []corev1.Container{{Name: "c", Image: image, VolumeMounts: []corev1.VolumeMount{{Name: "v", MountPath: "/v"}}}}
+	pod.Spec.Containers = []corev1.Container{{Name: container, Image: image}}
+	pod.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "v", MountPath: "/v"}}
 	created := b.create(pod).(*corev1.Pod)
 	b.round()
 	return created
@@ -247,6 +253,21 @@ func TestSearch(t *testing.T) {
 		b.runs("app:2")
 		b.wantHold("")
 	})
+	run(t, "other containers do not end the hold", func(b *bed) {
+		b.runsAs("same", "tool:1")
+		old := b.runs("app:1")
+		b.has("n1", points.Volume, "v", "c=app:2", "new=tool:1", "same=tool:1")
+		b.rewind()
+		b.round()
+		for _, container := range []string{"unknown", "same", "new"} {
+			b.runsAs(container, "tool:1")
+			if len(claims.NewerImages(b.volume(), old)) == 0 {
+				b.Fatalf("version 1 may start after container %q has run", container)
+			}
+		}
+		b.runs("app:2")
+		b.wantHold("")
+	})
 	run(t, "a person's restore ends the hold, unless it fails", func(b *bed) {
 		b.nodes["n2"].Away = true
 		b.rewind()
@@ -262,5 +283,70 @@ func TestSearch(t *testing.T) {
 		b.finish()
 		b.round()
 		b.wantHold("")
+	})
+}
+
+func TestReplacedDataAreRetained(t *testing.T) {
+	run(t, "the state's reclaim policy may be outdated", func(b *bed) {
+		v := b.volume().DeepCopy()
+		v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimDelete
+		b.update(v)
+		b.nodes["n1"].Copies = []*internalv1.ListCopiesResponse{{Form: "volume", Handle: "v"}}
+		b.has("n2", points.Volume, "w")
+		b.rewind()
+		b.round()
+		former := b.volume().Spec.PersistentVolumeReclaimPolicy
+		next := findVolume(b.snapshot(), "w").Spec.PersistentVolumeReclaimPolicy
+		if former != corev1.PersistentVolumeReclaimRetain || next != corev1.PersistentVolumeReclaimDelete {
+			b.Errorf("the former volume has the policy %s and its successor %s, want Retain and Delete", former, next)
+		}
+	})
+}
+
+func TestSearchBacksOff(t *testing.T) {
+	run(t, "until a node or a held volume changes", func(b *bed) {
+		search := b.controllers[1]
+		wait := func(rounds int) (after time.Duration) {
+			for range rounds {
+				var err error
+				after, err = search.Reconcile(b.Context(), b.snapshot(), reconcile.Key{})
+				b.no(err)
+			}
+			return after
+		}
+		b.nodes["n1"].Away = true
+		b.rewind()
+		time.Sleep(expectFor)
+		node := func(ready corev1.ConditionStatus) func() {
+			return func() {
+				n := b.snapshot().Lookup(api.Key{Resource: "nodes", Name: "n1"}).(*corev1.Node).DeepCopy()
+				n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: ready, LastHeartbeatTime: metav1.Now()}}
+				_, err := b.admin.UpdateStatus(b.Context(), n)
+				b.no(err)
+			}
+		}
+		for _, c := range []struct {
+			name   string
+			key    api.Key
+			change func()
+			want   time.Duration
+		}{
+			{"a heartbeat", api.Key{Resource: "nodes", Name: "n1"}, node(corev1.ConditionTrue), longestInterval},
+			{"a condition", api.Key{Resource: "nodes", Name: "n1"}, node(corev1.ConditionUnknown), waitingInterval},
+			{"the volume", api.Key{Resource: volumesResource, Name: "v"}, b.rewind, waitingInterval},
+		} {
+			if got := wait(10); got != longestInterval {
+				b.Fatalf("the interval has grown to %v, want %v", got, longestInterval)
+			}
+			var e store.Event
+			e.Old, _ = b.snapshot().Get(c.key)
+			c.change()
+			e.New, _ = b.snapshot().Get(c.key)
+			i := slices.IndexFunc(search.Inputs, func(in reconcile.Input) bool { return in.Resource == c.key.Resource })
+			woken := len(search.Inputs[i].Keys(e, b.snapshot())) > 0
+			if got := wait(1); got != c.want || woken != (c.want == waitingInterval) {
+				b.Errorf("after %s: woken is %v and the interval %v, want %v", c.name, woken, got, c.want)
+			}
+		}
 	})
 }

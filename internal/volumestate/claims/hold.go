@@ -34,7 +34,7 @@ type Hold struct {
 	// Why says why a person must choose, and Choices has the copies on nodes, the newest first.
 	Why     string   `json:"why,omitempty"`
 	Choices []Choice `json:"choices,omitempty"`
-	// Images is set if other images last ran on the data than the state had recorded.
+	// Images has the containers that last ran on the data with other images than the state had recorded, until they run again.
 	Images []string `json:"images,omitempty"`
 }
 

@@ -114,12 +114,7 @@ func SplitImage(entry string) (container, image string) {
 // MergeImages returns the images of a stamp after the present containers have run. The entries of other containers stay while
 // there is room, because their workloads may only have paused.
 func MergeImages(former, present []string) []string {
-	merged := slices.Compact(slices.Sorted(slices.Values(present)))
-	for _, entry := range former {
-		if len(sameContainer(present, entry)) == 0 {
-			merged = append(merged, entry)
-		}
-	}
+	merged := append(slices.Compact(slices.Sorted(slices.Values(present))), WithoutContainers(former, present)...)
 	merged = merged[:min(len(merged), maxImages)]
 	slices.Sort(merged)
 	return merged
@@ -134,6 +129,18 @@ func OtherImages(last, wanted []string) []string {
 		}
 	}
 	return other
+}
+
+// ChangedImages returns the entries of present whose containers have other entries in former, or none.
+func ChangedImages(former, present []string) []string {
+	return slices.DeleteFunc(slices.Clone(present), func(entry string) bool {
+		return slices.Equal(sameContainer(former, entry), sameContainer(present, entry))
+	})
+}
+
+// WithoutContainers returns the entries of all whose containers have no entry in others.
+func WithoutContainers(all, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(all), func(entry string) bool { return len(sameContainer(others, entry)) > 0 })
 }
 
 // sameContainer returns the entries for the container of entry.

@@ -99,8 +99,32 @@ type Report struct {
 	Bytes, Capacity int64
 }
 
-// Verified returns the copy in a node's report, and reports whether the control plane has signed it for that node and volume.
-func Verified(key []byte, node string, r Report, now time.Time) (Copy, bool) {
+// maxPerStamp limits the copies of one form that count with the same stamp, since a node can repeat a stamp at will.
+const maxPerStamp = 256
+
+// Verified returns the copies in a node's reports that the control plane has signed.
+func Verified(key []byte, node string, reports []Report, now time.Time) []Copy {
+	type use struct {
+		stamp string
+		form  Form
+	}
+	uses := map[use]int{}
+	var copies []Copy
+	for _, r := range reports {
+		u := use{stamp: r.Stamp, form: r.Form}
+		if uses[u] == maxPerStamp {
+			continue
+		}
+		if c, signed := verify(key, node, r, now); signed {
+			uses[u]++
+			copies = append(copies, c)
+		}
+	}
+	return copies
+}
+
+// verify returns the copy in a node's report, and reports whether the control plane has signed it for that node and volume.
+func verify(key []byte, node string, r Report, now time.Time) (Copy, bool) {
 	stamp, signed := claims.VerifyStamp(key, r.Stamp)
 	renamed := strings.HasPrefix(r.Handle, stamp.Volume+"-") // by the trash
 	ofVolume := r.Form == Snapshot || r.Handle == stamp.Volume || renamed

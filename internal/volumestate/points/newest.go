@@ -68,11 +68,11 @@ func Newest(s Search) Verdict {
 	if len(s.Expected) > 0 {
 		return Verdict{Action: Wait, Nodes: s.Expected}
 	}
-	if claims.HoldOf(s.Volume).New {
-		return s.forNewClaim()
-	}
 	if home := claims.Home(s.Volume); slices.Contains(s.Silent, home) {
 		return Verdict{Action: Wait, Nodes: []string{home}}
+	}
+	if claims.HoldOf(s.Volume).New {
+		return s.forNewClaim()
 	}
 	candidates := s.candidates()
 	if i := slices.IndexFunc(s.Copies, s.isPresent); i >= 0 && s.Copies[i].Generation > s.baseline() && !s.ofClaim(s.Copies[i]) {
@@ -85,7 +85,8 @@ func Newest(s Search) Verdict {
 }
 
 // forNewClaim asks if the state has forgotten a claim with the same name. The data of a claim that somebody has deleted in the
-// known past do not count: its successor begins empty, as in Kubernetes.
+// known past do not count: its successor begins empty, as in Kubernetes. Other silent nodes than the volume's own are not awaited,
+// or no claim could be created after a takeover until the dead machine is removed.
 func (s Search) forNewClaim() Verdict {
 	forgotten := slices.DeleteFunc(slices.Clone(s.Copies), func(c Copy) bool {
 		inLostTime := s.From < c.Generation && c.Generation < s.Rewound
@@ -164,8 +165,9 @@ func (s Search) withoutCopies() Verdict {
 func (s Search) among(candidates []Copy) Verdict {
 	newest := candidates[0]
 	inUse := newest.Form == Volume && !newest.Superseded()
+	ofVolume := inUse && newest.Handle == s.Volume.Name && newest.NamespaceUID == s.NamespaceUID
 	switch {
-	case newest.Replicated: // the protocol of the replicas finds the primary
+	case newest.Replicated && ofVolume && s.HasData: // the volume's node has a replica, whose protocol finds the primary
 		return Verdict{Action: Keep}
 	case !inUse && len(s.Silent) > 0: // the claim may have lived on there
 		return Verdict{Action: Wait, Nodes: s.Silent}
@@ -175,6 +177,8 @@ func (s Search) among(candidates []Copy) Verdict {
 		return s.ask(candidates, "its newest data belong to a later namespace with the same name")
 	case slices.ContainsFunc(candidates, func(c Copy) bool { return !newest.Follows(c.Descent) }):
 		return s.ask(candidates, "two copies have continued apart, so each may have writes that the other lacks")
+	case newest.Replicated: // only the protocol knows whether that replica has all writes
+		return s.ask(candidates, "its newest data are in a replicated volume that the restored state does not know")
 	case s.isPresent(newest):
 		return Verdict{Action: Keep, Copy: newest}
 	case newest.Handle != s.Volume.Name && s.Exists(newest.Handle):

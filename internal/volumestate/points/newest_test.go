@@ -99,10 +99,15 @@ func TestNewest(t *testing.T) {
 			},
 			want: "keep",
 		},
-		{name: "replicas decide by themselves", copies: []Copy{found(Volume, "v", "n2", 200, replicated)}, want: "keep"},
+		{name: "replicas decide by themselves", unstamped: true, copies: []Copy{found(Volume, "v", "n2", 200, replicated)}, want: "keep"},
+		{name: "the claim's node has no replica", copies: []Copy{found(Volume, "v", "n2", 200, replicated)}, want: "ask v@n2"},
+		{name: "another volume, replicated", copies: []Copy{own, found(Volume, "w", "n2", 200, replicated)}, want: "ask w@n2 v@n1*"},
+		{name: "replicated and deleted", copies: []Copy{found(Trash, "v", "n1", 200, replicated)}, want: "ask v@n1"},
+		{name: "replicated, later namespace", copies: []Copy{found(Volume, "v", "n1", 200, replicated, laterNamespace)}, want: "ask v@n1*"},
 		{name: "a person's time stands", dated: true, copies: []Copy{found(Volume, "v", "n2", 200)}, silent: "n3", want: "keep"},
 
-		{name: "a new claim", isNew: true, silent: "n1", want: "keep"},
+		{name: "a new claim", isNew: true, silent: "n2", want: "keep"},
+		{name: "a new claim's node may have a forgotten claim", isNew: true, silent: "n1", want: "wait n1"},
 		{name: "a new claim that the state had forgotten", isNew: true, copies: []Copy{found(Volume, "w", "n2", 200)}, want: "ask w@n2"},
 		{
 			name:   "a claim that was deleted and created again is empty",

@@ -2,6 +2,7 @@ package points
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -72,9 +73,18 @@ func TestNodePlantsNoCopy(t *testing.T) {
 		{"its own signature", "n1", Report{Form: Volume, Handle: "v", Stamp: stamp.Sign([]byte("guess"))}, false},
 	} {
 		c.report.Time = noon.Add(time.Hour)
-		got, ok := Verified(key, c.node, c.report, noon)
+		got, ok := verify(key, c.node, c.report, noon)
 		if ok != c.want || got.Time.After(noon) {
 			t.Errorf("%s: got %+v, %v, want %v and no time in the future", c.name, got, ok, c.want)
 		}
+	}
+}
+
+func TestReplayedStampCountsOnlySoOften(t *testing.T) {
+	stamp := claims.Stamp{Volume: "v", Node: "n1"}.Sign(key)
+	reports := slices.Repeat([]Report{{Form: Snapshot, Handle: "s", Stamp: stamp}}, 2*maxPerStamp)
+	got := Verified(key, "n1", append(reports, Report{Form: Volume, Handle: "v", Stamp: stamp}), noon)
+	if len(got) != maxPerStamp+1 || got[maxPerStamp].Form != Volume {
+		t.Errorf("got %d copies, want %d snapshots and the volume", len(got), maxPerStamp)
 	}
 }
