@@ -1157,7 +1157,9 @@ type SnapshotVolumeRequest struct {
 	// Identifies the request among those of the user; at most 128 bytes.
 	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Only check the request, and change nothing.
-	ValidateOnly  bool `protobuf:"varint,5,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	ValidateOnly bool `protobuf:"varint,5,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// Follow a stored request, and fail rather than store it again. For a reconnect.
+	FollowOnly    bool `protobuf:"varint,6,opt,name=follow_only,json=followOnly,proto3" json:"follow_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1223,6 +1225,13 @@ func (x *SnapshotVolumeRequest) GetRequestId() string {
 func (x *SnapshotVolumeRequest) GetValidateOnly() bool {
 	if x != nil {
 		return x.ValidateOnly
+	}
+	return false
+}
+
+func (x *SnapshotVolumeRequest) GetFollowOnly() bool {
+	if x != nil {
+		return x.FollowOnly
 	}
 	return false
 }
@@ -1296,7 +1305,9 @@ type MoveVolumeRequest struct {
 	// Identifies the request among those of the user; at most 128 bytes.
 	RequestId string `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Only check the request, and change nothing.
-	ValidateOnly  bool `protobuf:"varint,6,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	ValidateOnly bool `protobuf:"varint,6,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// Follow a stored request, and fail rather than store it again. For a reconnect.
+	FollowOnly    bool `protobuf:"varint,7,opt,name=follow_only,json=followOnly,proto3" json:"follow_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1369,6 +1380,13 @@ func (x *MoveVolumeRequest) GetRequestId() string {
 func (x *MoveVolumeRequest) GetValidateOnly() bool {
 	if x != nil {
 		return x.ValidateOnly
+	}
+	return false
+}
+
+func (x *MoveVolumeRequest) GetFollowOnly() bool {
+	if x != nil {
+		return x.FollowOnly
 	}
 	return false
 }
@@ -1499,7 +1517,9 @@ type ReplicateVolumeRequest struct {
 	// Identifies the request among those of the user; at most 128 bytes.
 	RequestId string `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Only check the request, and change nothing.
-	ValidateOnly  bool `protobuf:"varint,7,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	ValidateOnly bool `protobuf:"varint,7,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// Follow a stored request, and fail rather than store it again. For a reconnect.
+	FollowOnly    bool `protobuf:"varint,8,opt,name=follow_only,json=followOnly,proto3" json:"follow_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1583,6 +1603,13 @@ func (x *ReplicateVolumeRequest) GetValidateOnly() bool {
 	return false
 }
 
+func (x *ReplicateVolumeRequest) GetFollowOnly() bool {
+	if x != nil {
+		return x.FollowOnly
+	}
+	return false
+}
+
 // A message of ReplicateVolume.
 type ReplicateVolumeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1654,7 +1681,9 @@ type PromoteVolumeRequest struct {
 	// Identifies the request among those of the user; at most 128 bytes.
 	RequestId string `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Only check the request, and change nothing.
-	ValidateOnly  bool `protobuf:"varint,7,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	ValidateOnly bool `protobuf:"varint,7,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// Follow a stored request, and fail rather than store it again. For a reconnect.
+	FollowOnly    bool `protobuf:"varint,8,opt,name=follow_only,json=followOnly,proto3" json:"follow_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1738,6 +1767,13 @@ func (x *PromoteVolumeRequest) GetValidateOnly() bool {
 	return false
 }
 
+func (x *PromoteVolumeRequest) GetFollowOnly() bool {
+	if x != nil {
+		return x.FollowOnly
+	}
+	return false
+}
+
 // A message of PromoteVolume.
 type PromoteVolumeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1792,8 +1828,8 @@ type PurgeVolumesRequest struct {
 	// Purge the whole trash of all nodes. Not with namespace or names.
 	AllNamespaces bool `protobuf:"varint,2,opt,name=all_namespaces,json=allNamespaces,proto3" json:"all_namespaces,omitempty"`
 	// Deleted claims or their volumes; empty for the namespace's whole trash. Retained data
-	// count only by the name of their volume, and go to the trash. If a name is unknown,
-	// nothing is removed.
+	// count only by the name of their volume, and go to the trash. VOLUME@NODE names the
+	// data of one node. If a name is unknown, nothing is removed.
 	Names []string `protobuf:"bytes,3,rep,name=names,proto3" json:"names,omitempty"`
 	// Only report what would be removed.
 	ValidateOnly  bool `protobuf:"varint,4,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
@@ -2043,17 +2079,19 @@ const file_wherry_v1_volumes_proto_rawDesc = "" +
 	"\bProgress\x12\x16\n" +
 	"\x06detail\x18\x01 \x01(\tR\x06detail\x12\x18\n" +
 	"\aproblem\x18\x02 \x01(\tR\aproblem\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xab\x01\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xcc\x01\n" +
 	"\x15SnapshotVolumeRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x1a\n" +
 	"\bsnapshot\x18\x03 \x01(\tR\bsnapshot\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12#\n" +
-	"\rvalidate_only\x18\x05 \x01(\bR\fvalidateOnly\"c\n" +
+	"\rvalidate_only\x18\x05 \x01(\bR\fvalidateOnly\x12\x1f\n" +
+	"\vfollow_only\x18\x06 \x01(\bR\n" +
+	"followOnly\"c\n" +
 	"\x16SnapshotVolumeResponse\x12/\n" +
 	"\bprogress\x18\x01 \x01(\v2\x13.wherry.v1.ProgressR\bprogress\x12\x18\n" +
-	"\acreated\x18\x02 \x01(\bR\acreated\"\xb5\x01\n" +
+	"\acreated\x18\x02 \x01(\bR\acreated\"\xd6\x01\n" +
 	"\x11MoveVolumeRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
@@ -2061,13 +2099,15 @@ const file_wherry_v1_volumes_proto_rawDesc = "" +
 	"\x05evict\x18\x04 \x01(\bR\x05evict\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x05 \x01(\tR\trequestId\x12#\n" +
-	"\rvalidate_only\x18\x06 \x01(\bR\fvalidateOnly\"u\n" +
+	"\rvalidate_only\x18\x06 \x01(\bR\fvalidateOnly\x12\x1f\n" +
+	"\vfollow_only\x18\a \x01(\bR\n" +
+	"followOnly\"u\n" +
 	"\x12MoveVolumeResponse\x12/\n" +
 	"\bprogress\x18\x01 \x01(\v2\x13.wherry.v1.ProgressR\bprogress\x12.\n" +
 	"\x06claims\x18\x02 \x03(\v2\x16.wherry.v1.MovingClaimR\x06claims\"7\n" +
 	"\vMovingClaim\x12\x14\n" +
 	"\x05claim\x18\x01 \x01(\tR\x05claim\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\tR\x04node\"\xcc\x01\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\"\xed\x01\n" +
 	"\x16ReplicateVolumeRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
@@ -2076,10 +2116,12 @@ const file_wherry_v1_volumes_proto_rawDesc = "" +
 	"\x05evict\x18\x05 \x01(\bR\x05evict\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x06 \x01(\tR\trequestId\x12#\n" +
-	"\rvalidate_only\x18\a \x01(\bR\fvalidateOnly\"`\n" +
+	"\rvalidate_only\x18\a \x01(\bR\fvalidateOnly\x12\x1f\n" +
+	"\vfollow_only\x18\b \x01(\bR\n" +
+	"followOnly\"`\n" +
 	"\x17ReplicateVolumeResponse\x12/\n" +
 	"\bprogress\x18\x01 \x01(\v2\x13.wherry.v1.ProgressR\bprogress\x12\x14\n" +
-	"\x05nodes\x18\x02 \x03(\tR\x05nodes\"\xd9\x01\n" +
+	"\x05nodes\x18\x02 \x03(\tR\x05nodes\"\xfa\x01\n" +
 	"\x14PromoteVolumeRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
@@ -2089,7 +2131,9 @@ const file_wherry_v1_volumes_proto_rawDesc = "" +
 	"\x05evict\x18\x05 \x01(\bR\x05evict\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x06 \x01(\tR\trequestId\x12#\n" +
-	"\rvalidate_only\x18\a \x01(\bR\fvalidateOnly\"H\n" +
+	"\rvalidate_only\x18\a \x01(\bR\fvalidateOnly\x12\x1f\n" +
+	"\vfollow_only\x18\b \x01(\bR\n" +
+	"followOnly\"H\n" +
 	"\x15PromoteVolumeResponse\x12/\n" +
 	"\bprogress\x18\x01 \x01(\v2\x13.wherry.v1.ProgressR\bprogress\"\x95\x01\n" +
 	"\x13PurgeVolumesRequest\x12\x1c\n" +

@@ -49,6 +49,7 @@ func TestOffsiteMoveOfAPod(t *testing.T) {
 
 	d.Sh(testbed.Client, "wherry scale deployment app --replicas 0; wherry wait --timeout=5m --for=delete pod -l app=app")
 	d.Check(d.Bed.Kill(t.Context(), "n2", ""))
+	d.Fails("claim e, which stays", "wherry volume move d n1 --timeout=1s 2>&1") // the move of d continues, and waits for n2
 	moved := make(chan error, 1)
 	go func() {
 		_, err := d.Try(testbed.Client, "", "wherry", "volume", "move", "e", "n1", "--timeout=9m")

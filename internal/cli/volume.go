@@ -89,7 +89,8 @@ type follower struct {
 	timeout time.Duration
 	// requestID is the same in all attempts.
 	requestID string
-	// stored means that the server has accepted the request, which continues without the command.
+	// stored means that the server has accepted the request, which continues without the command. Further attempts only follow it,
+	// because somebody may have cancelled it.
 	stored bool
 	// responded is called for each response.
 	responded func()

@@ -155,7 +155,14 @@ func (s serviceNodes) Look(ctx context.Context, node, volume string) error {
 		return err
 	}
 	defer conn.Close()
-	switch found, err := wherryv1.NewVolumesClient(conn).InspectVolume(ctx, &wherryv1.InspectVolumeRequest{Volume: volume, Node: node}); {
+	return inspect(ctx, wherryv1.NewVolumesClient(conn), node, volume)
+}
+
+// inspect returns the result of InspectVolume as that of transfers.Nodes.Look.
+func inspect(ctx context.Context, service wherryv1.VolumesClient, node, volume string) error {
+	switch found, err := service.InspectVolume(ctx, &wherryv1.InspectVolumeRequest{Volume: volume, Node: node}); {
+	case transfers.RefusesCaller(err):
+		return err
 	case err != nil:
 		return apierr.Unavailable("%s", err.Error()) // no other kind may pass for an answer about the data
 	case found.GetBusy():

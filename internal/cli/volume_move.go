@@ -47,6 +47,7 @@ func (c *volumeCommands) move(
 	var moving []*wherryv1.MovingClaim
 	call := func(ctx context.Context, f *follower) error {
 		r.RequestId = f.requestID
+		r.FollowOnly = f.stored
 		stream, err := service.MoveVolume(ctx, r)
 		return receiveAll(stream, err, func(m *wherryv1.MoveVolumeResponse) error {
 			if !f.stored {

@@ -33,6 +33,7 @@ func (c *volumeCommands) volumePromote() *cobra.Command {
 		r.Node = args[1]
 		call := func(ctx context.Context, f *follower) error {
 			r.RequestId = f.requestID
+			r.FollowOnly = f.stored
 			stream, err := service.PromoteVolume(ctx, r)
 			return receiveAll(stream, err, func(m *wherryv1.PromoteVolumeResponse) error {
 				f.show(m.GetProgress(), true)

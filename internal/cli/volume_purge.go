@@ -13,13 +13,13 @@ import (
 func (c *volumeCommands) volumePurge() *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
-		Use:   "purge [CLAIM|VOLUME…]",
+		Use:   "purge [CLAIM|VOLUME[@NODE]…]",
 		Short: "Remove the data of deleted claims for good",
 		Long: "Remove the data of deleted claims now, instead of seven days after their deletion: " +
 			"those of the given claims, or of all deleted claims of the namespace. The data cannot be " +
 			"brought back afterwards.\n\n" +
 			"Retained data are never included. The name of their volume, which `wherry volume list` " +
-			"shows, moves them to the trash.",
+			"shows, moves them to the trash. VOLUME@NODE names only the data on that node.",
 		RunE: c.connected(func(ctx context.Context, service wherryv1.VolumesClient, namespace string, args []string) error {
 			if all && len(args) > 0 {
 				return errors.New("claims cannot be given by name with --all-namespaces")

@@ -41,6 +41,7 @@ func (c *volumeCommands) volumeReplicate() *cobra.Command {
 		result := "not replicated"
 		call := func(ctx context.Context, f *follower) error {
 			r.RequestId = f.requestID
+			r.FollowOnly = f.stored
 			stream, err := service.ReplicateVolume(ctx, r)
 			return receiveAll(stream, err, func(m *wherryv1.ReplicateVolumeResponse) error {
 				if len(m.GetNodes()) > 0 {

@@ -34,6 +34,7 @@ func (c *volumeCommands) volumeSnapshot() *cobra.Command {
 			}
 			call := func(ctx context.Context, f *follower) error {
 				r := &wherryv1.SnapshotVolumeRequest{Namespace: namespace, Claim: args[0], Snapshot: name, RequestId: f.requestID}
+				r.FollowOnly = f.stored
 				stream, err := service.SnapshotVolume(ctx, r)
 				return receiveAll(stream, err, func(m *wherryv1.SnapshotVolumeResponse) error {
 					f.show(m.GetProgress(), m.GetCreated())

@@ -1,6 +1,7 @@
 package grpcapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"net"
@@ -38,8 +39,8 @@ func isDaemonTraffic(method string) bool {
 
 // Auditor records gRPC calls in an audit log, as package kubeapi does for HTTP, so
 // that one audit policy covers both. Calls of Resources and Pods are recorded
-// with the object and verb that they request; other calls with the path of their
-// method.
+// with the object and verb that they request, and calls of Volumes with their
+// claim; other calls with the path of their method.
 type Auditor struct {
 	Log     *audit.Log
 	Catalog api.Catalog
@@ -98,6 +99,7 @@ type recordedStream struct {
 	begun, going bool
 	over         bool
 	entry        *audit.Entry
+	purged       []string // for purgedAnnotation
 }
 
 // RecvMsg implements grpc.ServerStream.
@@ -119,6 +121,9 @@ func (r *recordedStream) SendMsg(m any) error {
 		r.going = true
 		r.entry.Started(200)
 	}
+	if response, ok := m.(*wherryv1.PurgeVolumesResponse); ok && r.entry != nil && !r.over {
+		r.notePurged(response)
+	}
 	r.mu.Unlock()
 	return r.ServerStream.SendMsg(m)
 }
@@ -133,6 +138,9 @@ func (r *recordedStream) begin(first any) {
 	if t, verb := requested(r.call.Path, first); t != nil {
 		r.call.Target = r.a.versioned(*t)
 		r.call.Verb = verb
+	}
+	if t := claimTarget(r.call.Path, first); t != nil {
+		r.call.Target = t
 	}
 	if action, ok := streamAction(r.call.Path, first); ok && !r.identified {
 		if u, err := r.a.User(authn.WithAction(r.Context(), action)); err == nil {
@@ -152,7 +160,42 @@ func (r *recordedStream) ended(err error) {
 		// The message may quote a Secret. The object's own entry has it, if the policy allows that.
 		err = apierr.New(apierr.KindOf(err), "")
 	}
+	if len(r.purged) > 0 {
+		r.entry.Annotate(purgedAnnotation, strings.Join(r.purged, ", "))
+	}
 	end(r.entry, err)
+}
+
+// claimTarget returns the claim of a call of Volumes, or only its namespace. It is nil for other calls. It is no action for
+// streamAction, because such a call needs several rights.
+func claimTarget(method string, first any) *api.Target {
+	r, ok := first.(interface{ GetNamespace() string })
+	if !ok || !strings.HasPrefix(method, "/"+wherryv1.Volumes_ServiceDesc.ServiceName+"/") {
+		return nil
+	}
+	t := &api.Target{Version: "v1", Resource: "persistentvolumeclaims", Namespace: r.GetNamespace()}
+	if named, ok := first.(interface{ GetClaim() string }); ok {
+		t.Name = named.GetClaim()
+	}
+	return t
+}
+
+const (
+	// purgedAnnotation is on the audit event of a purge. It lists the data, each as `NAMESPACE/CLAIM VOLUME@NODE`.
+	purgedAnnotation = "wherry.dev/purged"
+	// maxPurged limits that list, which then ends with an ellipsis.
+	maxPurged = 1000
+)
+
+// notePurged adds to the list for purgedAnnotation. The caller holds the lock.
+func (r *recordedStream) notePurged(response *wherryv1.PurgeVolumesResponse) {
+	switch d := cmp.Or(response.GetRemoved(), response.GetDiscarded()); {
+	case d == nil:
+	case len(r.purged) < maxPurged:
+		r.purged = append(r.purged, d.GetNamespace()+"/"+d.GetClaim()+" "+d.GetVolume()+"@"+d.GetNode())
+	case len(r.purged) == maxPurged:
+		r.purged = append(r.purged, "…")
+	}
 }
 
 // dryRunQuery marks a call with validate_only in the audit log, like a dry run over HTTPS.

@@ -32,7 +32,7 @@ const (
 	//
 	//reference:port
 	defaultHTTPSPort = 6443
-	// defaultGRPCPort is the TCP port of gRPC on members, for nodes, other members and `wherry cluster`.
+	// defaultGRPCPort is the TCP port of gRPC on members, for nodes, other members, `wherry cluster` and `wherry volume`.
 	//
 	//reference:port
 	defaultGRPCPort = 7443

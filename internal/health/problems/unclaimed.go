@@ -40,7 +40,7 @@ func indexUnclaimed(allNodes []*corev1.Node) unclaimedIndex {
 			index.held[n.Name] = held
 		}
 		for _, d := range unclaimed.Data {
-			if !purgeData(d).Valid() { // a node is not trusted, and these names are printed
+			if !purgeData(unclaimedData{UnclaimedData: d, node: n.Name}).Valid() { // a node is not trusted, and these names are printed
 				continue
 			}
 			if len(validation.IsDNS1123Label(d.Namespace)) > 0 || len(validation.IsDNS1123Subdomain(d.Claim)) > 0 {
@@ -180,9 +180,9 @@ func blockedClaim(s *search, key api.Key, short *spaceShortage, isNew bool) *Fin
 	var names []string
 	for _, d := range dataToPurge(s, key.Namespace, short) {
 		if names == nil {
-			f.suggest("Wait until they are a day old, "+otherwise+", or remove them for good", purgeData(d.UnclaimedData))
+			f.suggest("Wait until they are a day old, "+otherwise+", or remove them for good", purgeData(d))
 		} else {
-			f.Remedy = f.Remedy.Then(purgeData(d.UnclaimedData))
+			f.Remedy = f.Remedy.Then(purgeData(d))
 		}
 		names = append(names, d.describe())
 	}
@@ -243,7 +243,7 @@ func notePredecessor(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 func checkRetainedData(s *search) {
 	for _, d := range s.unclaimed().all {
 		if d.Retained && !belongsToVolume(s, d) {
-			noteRetained(s, d, purgeData(d.UnclaimedData).Inline()+" moves them to the trash", nodeKey(d.node))
+			noteRetained(s, d, purgeData(d).Inline()+" moves them to the trash", nodeKey(d.node))
 		}
 	}
 	for key, v := range each[*corev1.PersistentVolume](s, volumes, "") {
@@ -253,9 +253,12 @@ func checkRetainedData(s *search) {
 			continue
 		}
 		size := claims.Bytes(v.Spec.Capacity.Storage())
-		data := claims.UnclaimedData{Volume: v.Name, Namespace: ref.Namespace, Claim: ref.Name, Bytes: size}
+		data := unclaimedData{
+			UnclaimedData: claims.UnclaimedData{Volume: v.Name, Namespace: ref.Namespace, Claim: ref.Name, Bytes: size},
+			node:          claims.Home(v),
+		}
 		purge := deleteObject(key).Inline() + " and then " + purgeData(data).Inline() + " move them to the trash"
-		noteRetained(s, unclaimedData{UnclaimedData: data, node: claims.Home(v)}, purge, key)
+		noteRetained(s, data, purge, key)
 	}
 }
 

@@ -51,9 +51,10 @@ func acceptData(v *corev1.PersistentVolume) *remedy.Remedy {
 	return remedy.Wherry("", "annotate %s %s-", target(volumeKey(v.Name)), remedy.Key(claims.HoldAnnotation))
 }
 
-// purgeData removes data from the trash for good, or moves retained data to the trash.
-func purgeData(d claims.UnclaimedData) *remedy.Remedy {
-	return remedy.Wherry(d.Namespace, "volume purge %s", remedy.Name(d.Volume))
+// purgeData removes data from the trash for good, or moves retained data to the trash. It names the node, which might otherwise
+// report the name of another node's data.
+func purgeData(d unclaimedData) *remedy.Remedy {
+	return remedy.Wherry(d.Namespace, "volume purge %s@%s", remedy.Name(d.Volume), remedy.Machine(d.node))
 }
 
 // acknowledgeTransfer ends the report of a volume's failed transfer. It names the transfer, so it hides no later failure.

@@ -163,13 +163,13 @@ func (c *call) planPurge(all []transfers.Deleted, names, silent []string) (selec
 		d := &all[i]
 		_, claim := d.Claim()
 		switch {
-		case d.Released && slices.Contains(names, d.Name):
+		case d.Released && namesVolume(names, d):
 			return nil, transfers.Refuse(transfers.Retained, "volume %s still exists: run `wherry delete pv %[1]s` first", d.Name).
 				About("persistentvolumes/" + d.Name)
-		case d.Retained() && slices.Contains(names, d.Name):
-			found = append(found, d.Name)
+		case d.Retained() && namesVolume(names, d):
+			found = append(found, d.Name, onNode(d))
 		case purgedBy(d, c.Namespace, names):
-			found = append(found, d.Name, claim)
+			found = append(found, d.Name, onNode(d), claim)
 		default:
 			continue
 		}
@@ -186,6 +186,14 @@ func (c *call) planPurge(all []transfers.Deleted, names, silent []string) (selec
 	return selected, nil
 }
 
+// onNode returns the name that selects only the data on their own node.
+func onNode(d *transfers.Deleted) string { return d.Name + "@" + d.Node }
+
+// namesVolume reports whether names has the volume of the data, as VOLUME or VOLUME@NODE.
+func namesVolume(names []string, d *transfers.Deleted) bool {
+	return slices.Contains(names, d.Name) || slices.Contains(names, onNode(d))
+}
+
 // purgedBy reports whether a purge removes the data for good. An empty namespace stands for all namespaces,
 // and no names for all claims.
 func purgedBy(d *transfers.Deleted, namespace string, names []string) bool {
@@ -194,7 +202,7 @@ func purgedBy(d *transfers.Deleted, namespace string, names []string) bool {
 	case d.Retained():
 		return false
 	case len(names) > 0:
-		return slices.Contains(names, claim) || slices.Contains(names, d.Name)
+		return slices.Contains(names, claim) || namesVolume(names, d)
 	default:
 		return namespace == "" || namespace == claimNamespace
 	}

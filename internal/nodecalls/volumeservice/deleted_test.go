@@ -29,6 +29,10 @@ func TestVolumePurge(t *testing.T) {
 	}{
 		{name: "a claim", namespace: "default", names: []string{"data"}, writes: []string{"purge one"}},
 		{name: "a volume", namespace: "default", names: []string{"nameless"}, writes: []string{"purge nameless"}},
+		{name: "a volume on a node", namespace: "default", names: []string{"one@n1"}, writes: []string{"purge one"}},
+		{name: "retained data on a node", namespace: "default", names: []string{"kept@n1"}, writes: []string{"discard kept"}},
+		{name: "a volume of another node", namespace: "default", names: []string{"one@n2"}, err: "no node has"},
+		{name: "a released volume on a node", namespace: "default", names: []string{"pvc-b@n1"}, err: "wherry delete pv pvc-b"},
 		{name: "a namespace", namespace: "default", writes: []string{"purge one", "purge two"}},
 		{name: "all namespaces",
 			writes: []string{"purge one", "purge two", "purge foreign", "purge nameless"}},

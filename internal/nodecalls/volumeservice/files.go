@@ -8,12 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/base/quantities"
@@ -106,7 +108,10 @@ func (c importer) importFiles(
 	// An earlier import that would create the claim may hold the room, or may be about to take the name.
 	lacksRoom := refused && refusal.Reason == transfers.NoRoom
 	createsClaim := err == nil && t.Claim.UID == ""
-	if !c.ValidateOnly && (lacksRoom || createsClaim) {
+	if lacksRoom || createsClaim {
+		if t, err = c.checkWithoutEarlier(ctx, want, node, evict); err != nil || c.ValidateOnly {
+			return t, err
+		}
 		if err := c.settleImports(ctx, want.Name); err != nil {
 			return t, err
 		}
@@ -115,14 +120,56 @@ func (c importer) importFiles(
 	if err != nil {
 		return t, err
 	}
-	if _, err := c.nodes.open(t.Node, "update"); err != nil {
-		return t, err
-	}
-	if c.ValidateOnly {
-		_, err := c.Submit(ctx, t, claims.Transfer{Kind: claims.Import, Evict: t.InUse})
+	if err := c.admit(ctx, t); err != nil || c.ValidateOnly {
 		return t, err
 	}
 	return t, c.upload(ctx, t, &completeArchive{Reader: archive})
+}
+
+// admit checks the right to the target's node. In a mere check, it also tries the request.
+func (c importer) admit(ctx context.Context, t transfers.Target) error {
+	_, err := c.nodes.open(t.Node, "update")
+	if err == nil && c.ValidateOnly {
+		_, err = c.Submit(ctx, t, claims.Transfer{Kind: claims.Import, Evict: t.InUse})
+	}
+	return err
+}
+
+// checkWithoutEarlier checks an import as if settleImports had run, so that a request that is refused anyway ends no other import.
+func (c importer) checkWithoutEarlier(
+	ctx context.Context, want *corev1.PersistentVolumeClaim, node string, evict bool,
+) (transfers.Target, error) {
+	trial := importer{c.trial()}
+	trial.Objects = withoutImports{Objects: c.Objects, namespace: c.Namespace, claim: want.Name}
+	t, err := trial.importTarget(ctx, want, node, evict)
+	if err != nil {
+		return t, err
+	}
+	return t, trial.admit(ctx, t)
+}
+
+// withoutImports leaves the volumes of the imports that would create a claim out of its lists.
+type withoutImports struct {
+	transfers.Objects
+	namespace, claim string
+}
+
+// List implements transfers.Objects.
+func (w withoutImports) List(ctx context.Context, t api.Target, s api.Selection) ([]api.Object, error) {
+	all, err := w.Objects.List(ctx, t, s)
+	return slices.DeleteFunc(slices.Clone(all), func(obj api.Object) bool {
+		pv, isVolume := obj.(*corev1.PersistentVolume)
+		return isVolume && importsNewClaim(pv, w.namespace, w.claim)
+	}), err
+}
+
+// importsNewClaim reports whether a volume has an unfinished import that would create a claim.
+func importsNewClaim(pv *corev1.PersistentVolume, namespace, claim string) bool {
+	t := claims.TransferOf(pv)
+	ref := pv.Spec.ClaimRef
+	importing := t.Kind == claims.Import && t.Active() && t.Claim != nil
+	forClaim := ref != nil && ref.Namespace == namespace && ref.Name == claim
+	return importing && forClaim
 }
 
 // importTarget checks an import, and changes nothing. want describes a claim that does not exist.
@@ -180,15 +227,15 @@ func (c importer) settleImports(ctx context.Context, claim string) error {
 		return err
 	}
 	for _, pv := range list {
-		t := claims.TransferOf(pv)
-		ref := pv.Spec.ClaimRef
-		importing := t.Kind == claims.Import && t.Active() && t.Claim != nil
-		forClaim := ref != nil && ref.Namespace == c.Namespace && ref.Name == claim
-		if !importing || !forClaim {
+		if !importsNewClaim(pv, c.Namespace, claim) {
 			continue
 		}
+		t := claims.TransferOf(pv)
 		r := transfers.Ref{Volume: pv.Name, ID: t.ID}
 		if t.Receives(t.ID) {
+			if _, err := c.nodes.open(claims.Home(pv), "update"); err != nil {
+				return err
+			}
 			if err := c.reportUpload(ctx, r, errors.New("another import has taken its place")); err != nil && !apierrors.IsNotFound(err) {
 				return err
 			}

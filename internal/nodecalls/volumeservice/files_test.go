@@ -222,6 +222,31 @@ func TestImportEndsAnEarlierImportOfANewClaim(t *testing.T) {
 		"update data: Import on n2, Claiming")
 }
 
+func TestOnlyAnImportThatCanBeginEndsAnEarlierOne(t *testing.T) {
+	quota := answers{"create data": apierr.Forbidden("persistentvolumeclaims", "data", errors.New("exceeded quota"))}
+	for _, tt := range []struct {
+		name, size, denied string
+		cluster            answers
+		err                string
+	}{
+		{name: "no right to the node", size: "32Mi", denied: "update nodes/proxy", err: "denied"},
+		{name: "a refused claim", size: "32Mi", cluster: quota, err: "exceeded quota"},
+		{name: "no room anyway", size: "101Mi", err: "free for volumes"},
+		{name: "the earlier import has the room", size: "100Mi"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			_, pv := boundClaim()
+			pv.Spec.ClaimRef.UID = ""
+			pv, err := claims.Begin(pv, "n1", claims.Transfer{Kind: claims.Import, Claim: &corev1.PersistentVolumeClaimTemplate{}})
+			wantError(t, err, "")
+			b := newBed(t, answers{volumePath: pv}, tt.cluster)
+			b.denied = tt.denied
+			wantRefusal(t, b.upload(&wherryv1.ImportVolumeRequest{Capacity: tt.size, Node: "n1", ValidateOnly: tt.err == ""}, nil), tt.err)
+			b.wantWrites()
+		})
+	}
+}
+
 func TestImportIntoNewReplicatedClaim(t *testing.T) {
 	pending, _ := boundClaim()
 	pending.Annotations = nil

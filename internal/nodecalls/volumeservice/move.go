@@ -121,10 +121,7 @@ func (c *call) moveTogether(ctx context.Context, t transfers.Target, m *mover) (
 		}
 	}
 	if len(m.targets) > 1 && !c.ValidateOnly { // admission may refuse any of the writes
-		trial := *c
-		trial.Client = new(*c.Client)
-		trial.ValidateOnly = true
-		if _, err := trial.requestMoves(ctx, m); err != nil {
+		if _, err := c.trial().requestMoves(ctx, m); err != nil {
 			return nil, err
 		}
 	}
@@ -137,11 +134,19 @@ func (c *call) moveTogether(ctx context.Context, t transfers.Target, m *mover) (
 // requestMoves writes the request of the claim that the user has named last, so that resume knows that none is missing.
 func (c *call) requestMoves(ctx context.Context, m *mover) ([]started, error) {
 	all := make([]started, len(m.targets))
+	var begun []string
 	for i, t := range slices.Backward(m.targets) {
 		t.Request = c.request
 		ref, err := c.requestMove(ctx, t, m.evict)
+		if err != nil && len(begun) > 0 {
+			return nil, fmt.Errorf("the move of claim %s has begun, but not that of claim %s (%w): repeat the command, "+
+				"because the pods need them on one node", strings.Join(begun, " and "), t.Claim.Name, err)
+		}
 		if err != nil {
 			return nil, err
+		}
+		if !c.ValidateOnly && !c.followOnly {
+			begun = append(begun, t.Claim.Name)
 		}
 		all[i] = started{claim: t.Claim.Name, from: claims.Home(t.Volume), transfer: ref}
 	}
@@ -183,16 +188,8 @@ func (c *call) planLocalMove(ctx context.Context, m *mover, t transfers.Target, 
 		m.targets = append(m.targets, t)
 		return nil
 	}
-	missing, err := c.sourceIsMissing(ctx, t)
-	switch {
-	case err != nil:
+	if proceeds, err := c.checkSource(ctx, t, named); err != nil || !proceeds {
 		return err
-	case missing && !named: // only a person may choose older data
-		c.Warn("the pods also use claim %s, which stays, because node %s does not have its data: `wherry status` says how to continue",
-			name, home)
-		return nil
-	case missing:
-		c.Warn("node %s does not have the data of claim %s: the move uses the copy on node %s, which may be older", home, name, t.Node)
 	}
 	m.needed += transfers.DemandOf(t.Volume).Bytes
 	if err := c.CheckNode(ctx, t.Node, transfers.Demand{Bytes: m.needed}); err != nil {
@@ -210,20 +207,40 @@ func (c *call) planLocalMove(ctx context.Context, m *mover, t transfers.Target, 
 	return nil
 }
 
-// sourceIsMissing reports whether the node of a volume that has been used certainly lacks its data.
-func (c *call) sourceIsMissing(ctx context.Context, t transfers.Target) (bool, error) {
+// checkSource reports whether a claim may move, given what its node says about the data. Only a person may choose older data, and a
+// move continues with an older copy if its source is removed. So a claim that the user has not named moves only if its data are there.
+func (c *call) checkSource(ctx context.Context, t transfers.Target, named bool) (bool, error) {
 	if !metav1.HasAnnotation(t.Volume.ObjectMeta, claims.HasData) {
-		return false, nil
+		return true, nil
 	}
+	name := t.Claim.Name
 	home := claims.Home(t.Volume)
-	if lost, err := c.Lost(ctx, home); err != nil || lost {
-		return lost, err
+	lost, err := c.Lost(ctx, home)
+	if err != nil {
+		return false, err
 	}
-	err := c.Look(ctx, home, t.Volume.Name)
-	if apierrors.IsServiceUnavailable(err) {
+	if !lost {
+		err = c.Look(ctx, home, t.Volume.Name)
+	}
+	missing := lost || apierrors.IsNotFound(err)
+	silent := apierrors.IsServiceUnavailable(err)
+	switch {
+	case missing && named:
+		c.Warn("node %s does not have the data of claim %s: the move uses the copy on node %s, which may be older", home, name, t.Node)
+	case missing:
+		c.Warn("the pods also use claim %s, which stays, because node %s does not have its data: `wherry status` says how to continue",
+			name, home)
+	case silent && named:
 		c.Warn("the move waits for node %s, which has the data: %v", home, err)
+	case silent:
+		c.Warn("the pods also use claim %s, which stays, because node %s does not answer (%v): repeat the command when that node is back",
+			name, home, err)
+	case err == nil, apierrors.IsConflict(err):
+		return true, nil
+	case !named:
+		return false, err
 	}
-	return apierrors.IsNotFound(err), nil
+	return named, nil
 }
 
 // moves reports whether the same move of a target's volume is under way.
@@ -237,7 +254,9 @@ func moves(t transfers.Target, evict bool) bool {
 
 // requestMove requests a move, unless the same move is under way: a new request would start the copy again.
 func (c *call) requestMove(ctx context.Context, t transfers.Target, evict bool) (transfers.Ref, error) {
-	if running := claims.TransferOf(t.Volume); moves(t, evict) && running.Problem == "" {
+	running := claims.TransferOf(t.Volume)
+	restarts := running.Problem != "" && !c.followOnly
+	if moves(t, evict) && !restarts {
 		return transfers.Ref{Volume: t.Volume.Name, ID: running.ID}, nil
 	}
 	return c.Submit(ctx, t, claims.Transfer{Kind: claims.Move, Evict: evict})

@@ -63,6 +63,8 @@ func TestMoveConsidersAllOfThePod(t *testing.T) {
 		{name: "the other claim's node is gone", cluster: []answers{localLogs("n3")}, writes: both[1:], warning: "claim logs, which stays"},
 		{name: "the other claim's data are lost", cluster: []answers{localLogs("n1"), {"n1:pvc-logs": nil}}, writes: both[1:],
 			warning: "claim logs, which stays"},
+		{name: "the other claim's node is away", cluster: []answers{localLogs("n1"), {"n1:pvc-logs": apierr.Unavailable("lost")}},
+			writes: both[1:], warning: "claim logs, which stays, because node n1 does not answer"},
 		{name: "a stopped workload that may not run there", cluster: []answers{stopped(pinned())}, writes: both[1:],
 			warning: "the pods cannot start after the move"},
 		{name: "the template allows what its old pod does not", cluster: []answers{newRules}, writes: both[1:]},
@@ -161,4 +163,49 @@ func TestStreamsAreLimitedForEachUser(t *testing.T) {
 	wantError(t, err, "")
 	b.service.leave("")
 	wantError(t, errors.Join(b.move("n1", false), b.move("n1", false)), "")
+}
+
+func TestOtherClaimMovesOnlyAfterALook(t *testing.T) {
+	b := newBed(t, withData(), localLogs("n1"))
+	b.denied = "get nodes/proxy"
+	wantRefusal(t, b.move("n2", true), "denied")
+	b.wantWrites()
+}
+
+func TestHalfRequestedMoveNamesWhatHasBegun(t *testing.T) {
+	b := newBed(t, withData(), localLogs("n1"))
+	b.controller = func(pv *corev1.PersistentVolume) *corev1.PersistentVolume {
+		b.set("update pvc-b", apierr.Unavailable("no leader"))
+		return pv
+	}
+	wantRefusal(t, b.move("n2", true), "the move of claim logs has begun, but not that of claim data (no leader): repeat the command")
+}
+
+func TestFollowOnlyStoresNothing(t *testing.T) {
+	b := newBed(t, withData())
+	r := &wherryv1.MoveVolumeRequest{Namespace: "default", Claim: "data", Node: "n2", RequestId: "1"}
+	for _, r.FollowOnly = range []bool{false, true} {
+		_, err := all(b.MoveVolume(t.Context(), r))
+		wantError(t, err, "")
+	}
+	b.wantWrites("update data: Move on n2, Moving")
+
+	const superseded = "cancelled or replaced"
+	b = newBed(t, withData()) // the move was cancelled
+	_, err := all(b.MoveVolume(t.Context(), r))
+	wantRefusal(t, err, superseded)
+	_, err = all(b.SnapshotVolume(t.Context(),
+		&wherryv1.SnapshotVolumeRequest{Namespace: "default", Claim: "data", Snapshot: "monday", RequestId: "2", FollowOnly: true}))
+	wantRefusal(t, err, superseded)
+	b.wantWrites()
+
+	b = newBed(t, withData(), replicaNodes("ok ok"), withReplicas(stale))
+	_, err = all(b.ReplicateVolume(t.Context(),
+		&wherryv1.ReplicateVolumeRequest{Namespace: "default", Claim: "data", Off: true, RequestId: "3", FollowOnly: true}))
+	wantRefusal(t, err, superseded)
+	_, err = all(b.PromoteVolume(t.Context(), &wherryv1.PromoteVolumeRequest{
+		Namespace: "default", Claim: "data", Node: "n2", AcceptLoss: true, RequestId: "4", FollowOnly: true,
+	}))
+	wantRefusal(t, err, superseded)
+	b.wantWrites()
 }

@@ -170,7 +170,7 @@ func (c snapshotter) markClaim(ctx context.Context, name string, wanted bool) er
 	}
 }
 
-// awaitSnapshot waits until a snapshot is ready. It deletes a snapshot that fails, which might otherwise be taken much later.
+// awaitSnapshot waits until a snapshot is ready. It deletes a snapshot that cannot be taken, which might otherwise be taken much later.
 func (c snapshotter) awaitSnapshot(ctx context.Context, created metav1.Object) error {
 	name := created.GetName()
 	for failures := 0; ; wake.Sleep(ctx, transfers.FollowInterval) {
@@ -196,6 +196,8 @@ func (c snapshotter) awaitSnapshot(ctx context.Context, created metav1.Object) e
 		case failures < snapshotRetries:
 			failures++
 			c.Report.Show(snapshots.Problem(snap))
+		case !snapshots.Time(snap).IsZero(): // its node may come back with the data
+			return transfers.Refuse(transfers.NoData, "snapshot %s was taken, but cannot be used now: %s", name, snapshots.Problem(snap))
 		default:
 			failure := transfers.Refuse(transfers.Failed,
 				"no snapshot of claim %s was taken: %s", snapshots.ClaimOf(snap), snapshots.Problem(snap))

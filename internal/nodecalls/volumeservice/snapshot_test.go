@@ -38,6 +38,11 @@ func failedSnapshot(s *snapshots.Snapshot, c *snapshots.Content) {
 	c.Status = &snapshotv1.VolumeSnapshotContentStatus{Error: s.Status.Error}
 }
 
+func lostSnapshot(s *snapshots.Snapshot, c *snapshots.Content) {
+	failedSnapshot(s, c)
+	s.Status.CreationTime = new(metav1.Now())
+}
+
 func TestVolumeSnapshot(t *testing.T) {
 	tenant := answers{volumePath: apierr.Forbidden("persistentvolumes", "pvc-b", errors.New("no"))}
 	taken := answers{"create monday": apierr.AlreadyExists(snapshots.Resource, "monday")}
@@ -56,6 +61,7 @@ func TestVolumeSnapshot(t *testing.T) {
 		{"no claim", []answers{withSnapshot(nil)}, "not found", nil},
 		{"the name is taken", []answers{withData(), withSnapshot(nil), taken}, "choose another name", nil},
 		{"a failure", []answers{withData(), withSnapshot(failedSnapshot)}, "no\nspace", []string{"create monday", "delete monday"}},
+		{"taken, and lost", []answers{withData(), withSnapshot(lostSnapshot)}, "was taken, but", []string{"create monday"}},
 		{"no definitions allowed", []answers{withData(), forbidden}, "remove the setting volume-snapshots", nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

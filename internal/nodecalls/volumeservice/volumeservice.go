@@ -68,6 +68,16 @@ type call struct {
 	authorize func(t api.Target, verb string) error
 	// request stands for the user, the request_id and the arguments. It is empty without a request_id.
 	request string
+	// followOnly means that the call follows a request, and must not store one.
+	followOnly bool
+}
+
+// trial returns a copy of the call that only checks its writes.
+func (c *call) trial() *call {
+	trial := *c
+	trial.Client = new(*c.Client)
+	trial.ValidateOnly = true
+	return &trial
 }
 
 // serve runs a call about a namespace, or about all if that is empty. claim names the subject of its refusals.
@@ -143,7 +153,21 @@ type longRequest interface {
 	claimRequest
 	GetRequestId() string
 	GetValidateOnly() bool
+	GetFollowOnly() bool
 }
+
+// errSuperseded ends a call with follow_only that would have to store its request again.
+var errSuperseded = transfers.Refuse(transfers.Busy,
+	"the request has failed, or was cancelled or replaced meanwhile: `wherry volume list` shows the claim's state")
+
+// following is the API of a call with follow_only. It still deletes a snapshot that has failed.
+type following struct{ Objects }
+
+// Create implements Objects.
+func (following) Create(context.Context, api.Object) (api.Object, error) { return nil, errSuperseded }
+
+// Update implements Objects.
+func (following) Update(context.Context, api.Object) (api.Object, error) { return nil, errSuperseded }
 
 // serveLong is serveClaim for a long call. send sends one response.
 func (s *Service) serveLong(
@@ -155,6 +179,11 @@ func (s *Service) serveLong(
 		}
 		c.request = requestName(c.user, r)
 		c.ValidateOnly = r.GetValidateOnly()
+		c.followOnly = r.GetFollowOnly()
+		if c.followOnly {
+			c.objects = following{c.objects}
+			c.Objects = c.objects
+		}
 		c.progress.send = send
 		tooLong := apierr.Unavailable("the call has lasted for %v: repeat it with the same request_id", followLimit)
 		ctx, cancel := context.WithTimeoutCause(ctx, followLimit, tooLong)
@@ -172,7 +201,7 @@ func requestName(user string, r longRequest) string {
 	arguments := string(m.Descriptor().Name())
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
-		if f := fields.Get(i); m.Has(f) && f.Name() != "validate_only" {
+		if f := fields.Get(i); m.Has(f) && f.Name() != "validate_only" && f.Name() != "follow_only" {
 			arguments += fmt.Sprintf(" %d=%q", f.Number(), m.Get(f).String())
 		}
 	}

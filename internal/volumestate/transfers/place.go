@@ -3,6 +3,7 @@ package transfers
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -144,6 +145,10 @@ func (c *Client) place(ctx context.Context, claim, given, preferred string, need
 // the nodes of the remaining claims.
 func (c *Client) demandOfPods(ctx context.Context, claim string, need Demand) (_ Demand, homes []string, err error) {
 	group, err := c.Group(ctx, claim)
+	if _, tooLarge := errors.AsType[*Refusal](err); tooLarge { // the data must still get a node
+		c.Warn("the node is chosen without regard to the pods: %v", err)
+		return need, nil, nil
+	}
 	if err != nil {
 		return need, nil, err
 	}

@@ -19,8 +19,12 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// maxOrdinals limits the pods of a StatefulSet that are examined.
-const maxOrdinals = 100
+const (
+	// maxOrdinals limits the pods of a StatefulSet that are examined.
+	maxOrdinals = 100
+	// maxGroupClaims limits a group, whose size a tenant's workloads determine.
+	maxGroupClaims = 128
+)
 
 // Group is a set of claims that must be on one node, because pods use them together.
 type Group struct {
@@ -34,56 +38,109 @@ type Group struct {
 //
 // Pods may be stopped, or may be about to be replaced by pods with other rules. So the templates of Deployments, StatefulSets and
 // CronJobs stand for their pods, and existing pods count only for a claim that no template names.
-func Together(claim string, pods []*corev1.Pod, workloads []api.Object) Group {
-	g := Group{Claims: []string{claim}}
-	for i := 0; i < len(g.Claims); i++ {
-		unrelated := func(p *corev1.Pod) bool { return !Uses(p, g.Claims[i]) }
-		var users []*corev1.Pod
-		for _, w := range workloads {
-			users = append(users, slices.DeleteFunc(podsOf(w, g.Claims[i]), unrelated)...)
+// It refuses a group of more than maxGroupClaims claims.
+func Together(claim string, pods []*corev1.Pod, workloads []api.Object) (Group, error) {
+	s := groupSearch{
+		Group:     Group{Claims: []string{claim}},
+		hasClaim:  map[string]bool{claim: true},
+		hasPod:    map[*corev1.Pod]bool{},
+		templated: map[replica]*corev1.Pod{},
+	}
+	for i := 0; i < len(s.Claims) && !s.tooLarge(); i++ {
+		if s.addTemplates(s.Claims[i], workloads) {
+			continue
 		}
-		if len(users) == 0 {
-			users = slices.DeleteFunc(slices.Clone(pods), unrelated)
-		}
-		for _, p := range users {
-			g.add(p)
+		for _, p := range pods {
+			if Uses(p, s.Claims[i]) {
+				s.add(p)
+			}
 		}
 	}
-	return g
-}
-
-func (g *Group) add(p *corev1.Pod) {
-	g.Pods = append(g.Pods, p)
-	for _, use := range claims.OfPod(p) {
-		if !use.Ephemeral && !slices.Contains(g.Claims, use.Claim) {
-			g.Claims = append(g.Claims, use.Claim)
-		}
+	if s.tooLarge() {
+		return Group{}, Refuse(InUse, "pods tie claim %s to more than %d claims, which are too many for one node: "+
+			"remove it from some of the workloads", claim, maxGroupClaims)
 	}
+	return s.Group, nil
 }
 
-// podsOf returns the pods that a workload creates, as far as they may use a claim.
-func podsOf(workload api.Object, claim string) []*corev1.Pod {
-	switch w := workload.(type) {
-	case *appsv1.Deployment:
-		return []*corev1.Pod{podOf(w.Name, w.Spec.Template)}
-	case *batchv1.CronJob:
-		return []*corev1.Pod{podOf(w.Name, w.Spec.JobTemplate.Spec.Template)}
-	case *appsv1.StatefulSet:
-		var pods []*corev1.Pod
+// replica is one of the pods that a workload creates.
+type replica struct {
+	workload api.Object
+	ordinal  int
+}
+
+// groupSearch is a group that grows.
+type groupSearch struct {
+	Group
+	hasClaim map[string]bool
+	hasPod   map[*corev1.Pod]bool
+	// templated has the pods of the group that were made from templates.
+	templated map[replica]*corev1.Pod
+}
+
+func (s *groupSearch) tooLarge() bool { return len(s.Claims) > maxGroupClaims }
+
+// addTemplates adds the pods of the workloads that use a claim, and reports whether there are any.
+func (s *groupSearch) addTemplates(claim string, workloads []api.Object) (used bool) {
+	for _, w := range workloads {
 		for _, ordinal := range ordinals(w, claim) {
-			pods = append(pods, statefulPod(w, ordinal))
+			r := replica{workload: w, ordinal: ordinal}
+			p := s.templated[r]
+			if p == nil {
+				p = r.pod()
+			}
+			if !Uses(p, claim) { // nor do the other replicas
+				break
+			}
+			used = true
+			s.templated[r] = p
+			s.add(p)
+			if s.tooLarge() {
+				return true
+			}
 		}
-		return pods
 	}
-	return nil
+	return used
+}
+
+func (s *groupSearch) add(p *corev1.Pod) {
+	if s.hasPod[p] || s.tooLarge() {
+		return
+	}
+	s.hasPod[p] = true
+	s.Pods = append(s.Pods, p)
+	for _, use := range claims.OfPod(p) {
+		if !use.Ephemeral && !s.hasClaim[use.Claim] {
+			s.hasClaim[use.Claim] = true
+			s.Claims = append(s.Claims, use.Claim)
+		}
+	}
+}
+
+// pod returns a pod without volumes for an unknown kind of workload.
+func (r replica) pod() *corev1.Pod {
+	switch w := r.workload.(type) {
+	case *appsv1.Deployment:
+		return podOf(w.Name, w.Spec.Template)
+	case *batchv1.CronJob:
+		return podOf(w.Name, w.Spec.JobTemplate.Spec.Template)
+	case *appsv1.StatefulSet:
+		return statefulPod(w, r.ordinal)
+	}
+	return &corev1.Pod{}
 }
 
 func podOf(name string, template corev1.PodTemplateSpec) *corev1.Pod {
 	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: template.Spec}
 }
 
-// ordinals returns the ordinal in the name of one of a StatefulSet's own claims, or else those of its replicas.
-func ordinals(set *appsv1.StatefulSet, claim string) []int {
+// ordinals returns the ordinal in the name of one of a StatefulSet's own claims, or else those of its replicas. One replica stands
+// for all if they have no claims of their own.
+func ordinals(workload api.Object, claim string) []int {
+	set, stateful := workload.(*appsv1.StatefulSet)
+	if !stateful {
+		return []int{0}
+	}
 	for _, template := range set.Spec.VolumeClaimTemplates {
 		suffix, own := strings.CutPrefix(claim, template.Name+"-"+set.Name+"-")
 		if ordinal, err := strconv.Atoi(suffix); own && err == nil {
@@ -91,6 +148,9 @@ func ordinals(set *appsv1.StatefulSet, claim string) []int {
 		}
 	}
 	first := ptr.Deref(set.Spec.Ordinals, appsv1.StatefulSetOrdinals{}).Start
+	if len(set.Spec.VolumeClaimTemplates) == 0 {
+		return []int{int(first)}
+	}
 	var all []int
 	for i := range min(max(ptr.Deref(set.Spec.Replicas, 1), 1), maxOrdinals) {
 		all = append(all, int(first)+int(i))
@@ -100,11 +160,14 @@ func ordinals(set *appsv1.StatefulSet, claim string) []int {
 
 func statefulPod(set *appsv1.StatefulSet, ordinal int) *corev1.Pod {
 	p := podOf(fmt.Sprintf("%s-%d", set.Name, ordinal), set.Spec.Template)
-	p.Spec.Volumes = slices.Clone(p.Spec.Volumes)
+	own := map[string]bool{}
+	for _, template := range set.Spec.VolumeClaimTemplates {
+		own[template.Name] = true
+	}
+	p.Spec.Volumes = slices.DeleteFunc(slices.Clone(p.Spec.Volumes), func(v corev1.Volume) bool { return own[v.Name] })
 	for _, template := range set.Spec.VolumeClaimTemplates {
 		claim := &corev1.PersistentVolumeClaimVolumeSource{ClaimName: template.Name + "-" + p.Name}
 		source := corev1.VolumeSource{PersistentVolumeClaim: claim}
-		p.Spec.Volumes = slices.DeleteFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == template.Name })
 		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: template.Name, VolumeSource: source})
 	}
 	return p
@@ -128,7 +191,7 @@ func (c *Client) Group(ctx context.Context, claim string) (Group, error) {
 		}
 		workloads = append(workloads, found...)
 	}
-	return Together(claim, pods, workloads), nil
+	return Together(claim, pods, workloads)
 }
 
 // Siblings returns the claims of a group, apart from the first, that have local volumes. Each is on the node that has its data.

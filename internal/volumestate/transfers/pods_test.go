@@ -1,6 +1,8 @@
 package transfers
 
 import (
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -52,8 +54,27 @@ func TestTogether(t *testing.T) {
 		{"replicas that share a claim", "shared data-mq-0 wal-mq-0 data-mq-1 wal-mq-1"},
 	} {
 		want := strings.Fields(tt.want)
-		if got := Together(want[0], pods, workloads).Claims; !slices.Equal(got, want) {
-			t.Errorf("%s: got %q, want %q", tt.name, got, want)
+		if got, err := Together(want[0], pods, workloads); err != nil || !slices.Equal(got.Claims, want) {
+			t.Errorf("%s: got %q, %v; want %q", tt.name, got.Claims, err, want)
 		}
+	}
+}
+
+func TestTogetherIsLimited(t *testing.T) {
+	set := func(replicas int32, templates int) []api.Object {
+		s := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Name: "db"}, Spec: appsv1.StatefulSetSpec{Replicas: &replicas}}
+		s.Spec.Template.Spec = podSpec("shared")
+		for i := range templates {
+			s.Spec.VolumeClaimTemplates = append(s.Spec.VolumeClaimTemplates,
+				corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint("t", i)}})
+		}
+		return []api.Object{s}
+	}
+	if g, err := Together("shared", nil, set(3, 10)); err != nil || len(g.Pods) != 3 || len(g.Claims) != 31 {
+		t.Errorf("got %d pods, %d claims and %v; want 3 pods and 31 claims", len(g.Pods), len(g.Claims), err)
+	}
+	_, err := Together("shared", nil, set(100, 1000))
+	if _, refused := errors.AsType[*Refusal](err); !refused {
+		t.Errorf("100,000 claims: got %v, want a refusal", err)
 	}
 }

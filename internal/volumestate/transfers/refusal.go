@@ -54,6 +54,12 @@ func (r *Refusal) Error() string { return r.why.Error() }
 // Unwrap returns the cause.
 func (r *Refusal) Unwrap() error { return r.why }
 
+// RefusesCaller reports whether an error of Nodes.Look is about the caller, and so says nothing about the node.
+func RefusesCaller(err error) bool {
+	kind := apierr.KindOf(err)
+	return kind == apierr.ErrForbidden || kind == apierr.ErrTooManyRequests
+}
+
 // StatusError returns an error as a gRPC client should get it: with its whole text, and a refusal as FAILED_PRECONDITION.
 // subject is the request's claim, as in apierr.Violation.
 func StatusError(err error, subject string) error {

@@ -180,7 +180,7 @@ func (c *Client) existingVolume(
 			claim.Name, t.Node)
 	}
 	err = c.Look(ctx, t.Node, pv.Name)
-	if apierrors.IsForbidden(err) {
+	if RefusesCaller(err) {
 		return t, err
 	}
 	t.InUse = apierrors.IsConflict(err)
