@@ -22,7 +22,9 @@ func checkJSONQuantities(text []byte, into any) error {
 	if _, dynamic := into.(*Dynamic); dynamic {
 		return nil // has no quantities
 	}
-	return quantities.Check(text, func(spoiled []byte) error { return kjson.UnmarshalCaseSensitivePreserveInts(spoiled, emptyLike(into)) })
+	return quantities.CheckJSON(text, func(spoiled []byte) error {
+		return kjson.UnmarshalCaseSensitivePreserveInts(spoiled, emptyLike(into))
+	})
 }
 
 // protoUnmarshaler is implemented by all Kubernetes types.
@@ -30,7 +32,9 @@ type protoUnmarshaler interface{ Unmarshal([]byte) error }
 
 // unmarshalMessage decodes a protobuf message of a client.
 func unmarshalMessage(encoded []byte, into protoUnmarshaler) error {
-	err := quantities.Check(encoded, func(spoiled []byte) error { return emptyLike(into).(protoUnmarshaler).Unmarshal(spoiled) })
+	err := quantities.CheckProtobuf(encoded, func(spoiled []byte) error {
+		return emptyLike(into).(protoUnmarshaler).Unmarshal(spoiled)
+	})
 	if err != nil {
 		return err
 	}

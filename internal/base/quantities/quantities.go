@@ -24,14 +24,18 @@ func Parse(text string) (resource.Quantity, error) {
 	return resource.ParseQuantity(text)
 }
 
-// Check returns an error if an encoded object may have a quantity with a long exponent. Other fields may have such
-// text, as in the commit 1e23456. So if there is any, Check calls decode with a copy in which the text is no valid quantity:
+// CheckJSON returns an error if an object may have a quantity with a long exponent. Other fields may have such
+// text, as in the commit 1e23456. So if there is any, CheckJSON calls decode with a copy in which the text is no valid quantity:
 // decode succeeds only if the text is not parsed as one.
-func Check(encoded []byte, decode func(spoiled []byte) error) error {
+func CheckJSON(encoded []byte, decode func(spoiled []byte) error) error {
 	spoiled := spoil(encoded)
 	if spoiled == nil {
 		return nil
 	}
+	return try(spoiled, decode)
+}
+
+func try(spoiled []byte, decode func([]byte) error) error {
 	if err := decode(spoiled); err != nil {
 		return fmt.Errorf("%w (%w)", err, ErrExponent)
 	}
@@ -54,7 +58,7 @@ func spoil(text []byte) (spoiled []byte) {
 		if spoiled == nil {
 			spoiled = bytes.Clone(text)
 		}
-		// The first digits may belong to an escape of JSON, such as \u1e23, or be a tag and a length of protobuf.
+		// The first digits may belong to an escape of JSON, such as \u1e23.
 		spoiled[len(text)-len(exponent)+maxDigits] = 'x'
 	}
 	return spoiled
