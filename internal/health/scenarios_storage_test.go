@@ -24,6 +24,22 @@ func fillClaimAtItsLimit(c *testCluster) {
 	c.commit(store.Change{Op: store.Put, Key: r.Key, Record: r})
 }
 
+// hold returns a step that gives the volume of the claim data a hold, as the search after a restore of the state does.
+func hold(h claims.Hold) func(*testCluster) {
+	return func(c *testCluster) {
+		name := lookup[*corev1.PersistentVolumeClaim](c, "PersistentVolumeClaim", "data").Spec.VolumeName
+		r := must(kindNamed("PersistentVolume").Record(claims.WithHold(lookup[*corev1.PersistentVolume](c, "PersistentVolume", name), h)))
+		c.commit(store.Change{Op: store.Put, Key: r.Key, Record: r})
+	}
+}
+
+// withMountedClaim starts the Deployment db, whose container mounts the claim data.
+func withMountedClaim(c *testCluster) {
+	const onVolume = "nodeSelector: {kubernetes.io/hostname: n1}, volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]"
+	withBackups(c)
+	c.apply(deployment("db", "image: good, volumeMounts: [{name: data, mountPath: /data}]", onVolume))
+}
+
 func storageScenarios() []scenario {
 	const ofState, ofClaim = true, false
 	longAgo := func() time.Time { return time.Now().AddDate(0, 0, -30) }
@@ -75,6 +91,28 @@ func storageScenarios() []scenario {
 			says:    "its last import has failed",
 			prepare: withBackups,
 			cause:   transfer(`"kind":"Import","state":"Failed","problem":"interrupted"`),
+		},
+		{
+			name:    "a restored state waits for a node that may have newer data",
+			want:    "claim default/data: ClaimAwaitsNode",
+			prepare: withBackups,
+			cause:   hold(claims.Hold{Reason: claims.Searching, Nodes: []string{"n2"}}),
+			after:   hold(claims.Hold{}),
+		},
+		{
+			name:    "a restored state finds two lines of a claim's data",
+			want:    "claim default/data: ClaimAwaitsChoice",
+			says:    "two copies have continued apart",
+			prepare: withBackups,
+			cause:   hold(claims.Hold{Reason: claims.Choosing, Why: "two copies have continued apart"}),
+		},
+		{
+			name:    "a restored state has an older image than the data",
+			want:    "claim default/data: ClaimOfOtherVersion",
+			says:    "newer",
+			prepare: withMountedClaim,
+			cause:   hold(claims.Hold{Reason: claims.OtherVersion, Images: []string{"main=newer"}}),
+			edit:    "s/image: good/image: newer/",
 		},
 		{
 			name:    "a claim requests more than its node has",

@@ -20,14 +20,18 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protojson"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cli"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/cluster/history"
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/kubeapi"
+	"github.com/wherry-project/wherry/internal/nodecalls/volumeservice"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
@@ -121,8 +125,16 @@ func (c *testCluster) serve(address string) (stop func()) {
 	})
 	rpc := grpc.NewServer(grpc.UnaryInterceptor(apierr.ServerUnary), grpc.StreamInterceptor(apierr.ServerStream))
 	wherryv1.RegisterStatusServer(rpc, c.status)
-	wherryv1.RegisterClusterServer(rpc, clusterService{})
+	wherryv1.RegisterClusterServer(rpc, clusterService{cluster: c})
 	wherryv1.RegisterBackupsServer(rpc, backupService{cluster: c})
+	admin := func(context.Context) (api.User, error) { return testcluster.Admin, nil }
+	wherryv1.RegisterHistoryServer(rpc, &history.Server{Store: c.store, Nodes: emptyDisks{}, Identify: admin, Authorize: c.api.Authorize})
+	wherryv1.RegisterVolumesServer(rpc, &volumeservice.Service{
+		Identify:  admin,
+		Authorize: c.api.Authorize,
+		As:        func(u api.User) volumeservice.Objects { return c.api.As(u) },
+		Node:      func(string) internalv1.NodeClient { return internalv1.NewNodeClient(emptyDisks{}) },
+	})
 	handler := func(rw http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
 			rpc.ServeHTTP(rw, r)
@@ -140,6 +152,22 @@ func (c *testCluster) serve(address string) (stop func()) {
 		server.CloseClientConnections()
 		server.Close()
 	}
+}
+
+// emptyDisks stands for nodes that answer each call with an empty message or stream.
+type emptyDisks struct{ grpc.ClientStream }
+
+func (d emptyDisks) ClientFor(string, string) internalv1.NodeClient {
+	return internalv1.NewNodeClient(d)
+}
+func (emptyDisks) Responsive(string) bool                                             { return true }
+func (emptyDisks) Invoke(context.Context, string, any, any, ...grpc.CallOption) error { return nil }
+func (emptyDisks) SendMsg(any) error                                                  { return nil }
+func (emptyDisks) CloseSend() error                                                   { return nil }
+func (emptyDisks) RecvMsg(any) error                                                  { return io.EOF }
+
+func (d emptyDisks) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
+	return d, nil
 }
 
 // podLogs has a log for each container that exists.
@@ -161,9 +189,16 @@ func (l podLogs) Logs(
 	return io.NopCloser(strings.NewReader("the log\n")), nil
 }
 
-// clusterService answers the commands that prepare a join or an upgrade.
+// clusterService answers the commands that prepare a join or an upgrade, and removes nodes.
 type clusterService struct {
 	wherryv1.UnimplementedClusterServer
+	cluster *testCluster
+}
+
+func (s clusterService) RemoveNode(ctx context.Context, r *wherryv1.RemoveNodeRequest) (*wherryv1.RemoveNodeResponse, error) {
+	s.cluster.machines.change(func(m *machines) { delete(m.nodes, r.GetName()) })
+	key := api.Key{Resource: "nodes", Name: r.GetName()}
+	return &wherryv1.RemoveNodeResponse{}, s.cluster.api.As(testcluster.Admin).Delete(ctx, key, metav1.DeleteOptions{})
 }
 
 func (clusterService) CreateToken(context.Context, *wherryv1.CreateTokenRequest) (*wherryv1.CreateTokenResponse, error) {

@@ -67,7 +67,7 @@ func (s *Service) ImportVolume(stream wherryv1.Volumes_ImportVolumeServer) error
 func wantedClaim(r *wherryv1.ImportVolumeRequest) (*corev1.PersistentVolumeClaim, error) {
 	want := &corev1.PersistentVolumeClaim{}
 	if text := r.GetClaimJson(); text != "" {
-		err := quantities.Check([]byte(text), func(spoiled []byte) error {
+		err := quantities.CheckJSON([]byte(text), func(spoiled []byte) error {
 			return json.Unmarshal(spoiled, &corev1.PersistentVolumeClaim{})
 		})
 		if err == nil {
