@@ -6,7 +6,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 # Until there is a release, upgrades start from this commit. Older ones speak other protocols.
-oldest=949c4cfa
+oldest=14e83254
 revision=${1:-$(git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD^ 2>/dev/null || echo "$oldest")}
 
 if ! commit=$(git rev-parse --verify --quiet "$revision^{commit}"); then
