@@ -87,5 +87,9 @@ func Decode(a *anypb.Any) (api.Object, error) {
 		return nil, fmt.Errorf("%q: %w", a.GetTypeUrl(), ErrUnknownKind)
 	}
 	obj := k.New()
-	return obj, api.FromAny(a, obj)
+	// Without the checks of api.FromAny: the API has admitted the object, and refusing it would end the node's session.
+	if err := obj.Unmarshal(a.GetValue()); err != nil {
+		return nil, fmt.Errorf("decode %s: %w", a.GetTypeUrl(), err)
+	}
+	return obj, nil
 }
