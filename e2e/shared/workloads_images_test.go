@@ -54,7 +54,7 @@ func TestInspectImage(t *testing.T) {
 		Groups:      []*wherryv1.ImageGroup{{Name: "logs", GroupId: 7}},
 	}
 	got := harness.Must(inspect("n1", wherryv1.ImagePull_IMAGE_PULL_MISSING))(t)
-	if diff := cmp.Diff(want, got, protocmp.Transform(), protocmp.IgnoreFields(want.Image, "size")); diff != "" {
+	if diff := cmp.Diff(want, got, protocmp.Transform(), protocmp.IgnoreFields(want.Image, "size_bytes")); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 	if _, err := inspect("n2", wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED); grpcstatus.Code(err) != codes.NotFound {

@@ -111,10 +111,10 @@ func imageDetails(d images.Details) *wherryv1.ImageDetails {
 	if h := d.Healthcheck; h != nil {
 		out.Healthcheck = &wherryv1.ImageHealthcheck{
 			Test:          h.Test,
-			Interval:      durationpb.New(h.Interval),
-			Timeout:       durationpb.New(h.Timeout),
-			StartPeriod:   durationpb.New(h.StartPeriod),
-			StartInterval: durationpb.New(h.StartInterval),
+			Interval:      durationOrNil(h.Interval),
+			Timeout:       durationOrNil(h.Timeout),
+			StartPeriod:   durationOrNil(h.StartPeriod),
+			StartInterval: durationOrNil(h.StartInterval),
 			Retries:       h.Retries,
 		}
 	}
@@ -125,4 +125,12 @@ func imageDetails(d images.Details) *wherryv1.ImageDetails {
 		out.Groups = append(out.Groups, &wherryv1.ImageGroup{Name: g.Name, GroupId: int64(g.ID)})
 	}
 	return out
+}
+
+// durationOrNil leaves out a time that the image does not set.
+func durationOrNil(d time.Duration) *durationpb.Duration {
+	if d == 0 {
+		return nil
+	}
+	return durationpb.New(d)
 }
