@@ -154,7 +154,7 @@ func (d *bed) simulate(ctx context.Context, n int) (stop func() error, err error
 	err = each(ctx, n, func(i int) error {
 		node := &simNode{name: fmt.Sprintf("sim-%d", i), address: netip.AddrFrom4([4]byte{10, 32, byte(i >> 8), byte(i)})}
 		var err error
-		if node.conn, err = d.joinNode(ctx, wherryv1.NewClusterClient(joining), token, node); err != nil {
+		if node.conn, err = d.joinNode(ctx, internalv1.NewMembershipClient(joining), token, node); err != nil {
 			return fmt.Errorf("%s joins: %w", node.name, err)
 		}
 		nodes.Go(func() {
@@ -177,7 +177,7 @@ func (d *bed) simulate(ctx context.Context, n int) (stop func() error, err error
 }
 
 // joinNode gets a certificate for a node and returns a connection that uses it.
-func (d *bed) joinNode(ctx context.Context, cluster wherryv1.ClusterClient, token pki.Token, n *simNode) (*grpc.ClientConn, error) {
+func (d *bed) joinNode(ctx context.Context, cluster internalv1.MembershipClient, token pki.Token, n *simNode) (*grpc.ClientConn, error) {
 	key, err := pki.NewKey()
 	if err != nil {
 		return nil, err
