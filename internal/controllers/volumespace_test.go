@@ -168,3 +168,16 @@ nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernet
 		}
 	})
 }
+
+// TestBindingOutlastsItsUndelete begins where an undelete has ended after the first of a binding's two writes.
+func TestBindingOutlastsItsUndelete(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		c.withRoom()
+		uid := c.claim("data", "").UID
+		c.make(&corev1.PersistentVolume{}, `{metadata: {name: old, annotations: {local.wherry.dev/transfer:
+'{"id":"a","kind":"Undelete","state":"Done"}'}}, spec: {storageClassName: local, capacity: {storage: 32Mi}, accessModes: [ReadWriteOnce],
+csi: {driver: local.wherry.dev, volumeHandle: old}, claimRef: {namespace: default, name: data, uid: "`+string(uid)+`"},
+nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [n1]}]}]}}}}`)
+		c.phase(pvcs, "data", "Bound")
+	})
+}

@@ -170,7 +170,12 @@ func smaller(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
 		return false
 	}
 	t := TransferOf(v)
-	return t.Kind != Undelete || !t.Active()
+	if t.Kind != Undelete {
+		return true
+	}
+	// The undelete may end between the two writes of a binding, when only the volume names the claim.
+	halfBound := v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID == c.UID
+	return !t.Active() && !halfBound
 }
 
 func accessible(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
