@@ -640,280 +640,6 @@ func (x *RunBackupsResponse) GetSeries() string {
 	return ""
 }
 
-// The request of FindBackup.
-type FindBackupRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Required. The claim's namespace.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Required. The claim's name.
-	Claim string `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`
-	// If set, only backups up to this time count.
-	LatestTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=latest_time,json=latestTime,proto3" json:"latest_time,omitempty"`
-	// If set, only the generation with this ID counts.
-	Id            string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *FindBackupRequest) Reset() {
-	*x = FindBackupRequest{}
-	mi := &file_wherry_v1_backups_proto_msgTypes[8]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *FindBackupRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*FindBackupRequest) ProtoMessage() {}
-
-func (x *FindBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_backups_proto_msgTypes[8]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use FindBackupRequest.ProtoReflect.Descriptor instead.
-func (*FindBackupRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_backups_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *FindBackupRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
-}
-
-func (x *FindBackupRequest) GetClaim() string {
-	if x != nil {
-		return x.Claim
-	}
-	return ""
-}
-
-func (x *FindBackupRequest) GetLatestTime() *timestamppb.Timestamp {
-	if x != nil {
-		return x.LatestTime
-	}
-	return nil
-}
-
-func (x *FindBackupRequest) GetId() string {
-	if x != nil {
-		return x.Id
-	}
-	return ""
-}
-
-// The response of FindBackup.
-type FindBackupResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name of the series.
-	Series string `protobuf:"bytes,1,opt,name=series,proto3" json:"series,omitempty"`
-	// The selected backup.
-	Generation *BackupGeneration `protobuf:"bytes,2,opt,name=generation,proto3" json:"generation,omitempty"`
-	// The PersistentVolumeClaim at its last backup, as JSON.
-	ClaimJson string `protobuf:"bytes,3,opt,name=claim_json,json=claimJson,proto3" json:"claim_json,omitempty"`
-	// The claim's node at its last backup.
-	Node string `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
-	// Warnings for the user.
-	Warnings      []string `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *FindBackupResponse) Reset() {
-	*x = FindBackupResponse{}
-	mi := &file_wherry_v1_backups_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *FindBackupResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*FindBackupResponse) ProtoMessage() {}
-
-func (x *FindBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_backups_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use FindBackupResponse.ProtoReflect.Descriptor instead.
-func (*FindBackupResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_backups_proto_rawDescGZIP(), []int{9}
-}
-
-func (x *FindBackupResponse) GetSeries() string {
-	if x != nil {
-		return x.Series
-	}
-	return ""
-}
-
-func (x *FindBackupResponse) GetGeneration() *BackupGeneration {
-	if x != nil {
-		return x.Generation
-	}
-	return nil
-}
-
-func (x *FindBackupResponse) GetClaimJson() string {
-	if x != nil {
-		return x.ClaimJson
-	}
-	return ""
-}
-
-func (x *FindBackupResponse) GetNode() string {
-	if x != nil {
-		return x.Node
-	}
-	return ""
-}
-
-func (x *FindBackupResponse) GetWarnings() []string {
-	if x != nil {
-		return x.Warnings
-	}
-	return nil
-}
-
-// The request of ReadNamespace.
-type ReadNamespaceRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Required. The namespace's name.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// If set, only backups up to this time count.
-	LatestTime    *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=latest_time,json=latestTime,proto3" json:"latest_time,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReadNamespaceRequest) Reset() {
-	*x = ReadNamespaceRequest{}
-	mi := &file_wherry_v1_backups_proto_msgTypes[10]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReadNamespaceRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReadNamespaceRequest) ProtoMessage() {}
-
-func (x *ReadNamespaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_backups_proto_msgTypes[10]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReadNamespaceRequest.ProtoReflect.Descriptor instead.
-func (*ReadNamespaceRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_backups_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *ReadNamespaceRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
-}
-
-func (x *ReadNamespaceRequest) GetLatestTime() *timestamppb.Timestamp {
-	if x != nil {
-		return x.LatestTime
-	}
-	return nil
-}
-
-// One object of ReadNamespace.
-type ReadNamespaceResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The time of the backup.
-	BackupTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=backup_time,json=backupTime,proto3" json:"backup_time,omitempty"`
-	// The plural name of the object's kind, such as deployments.
-	Resource string `protobuf:"bytes,2,opt,name=resource,proto3" json:"resource,omitempty"`
-	// The object as JSON. Empty if the cluster no longer serves the resource.
-	ObjectJson    string `protobuf:"bytes,3,opt,name=object_json,json=objectJson,proto3" json:"object_json,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReadNamespaceResponse) Reset() {
-	*x = ReadNamespaceResponse{}
-	mi := &file_wherry_v1_backups_proto_msgTypes[11]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReadNamespaceResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReadNamespaceResponse) ProtoMessage() {}
-
-func (x *ReadNamespaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_backups_proto_msgTypes[11]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReadNamespaceResponse.ProtoReflect.Descriptor instead.
-func (*ReadNamespaceResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_backups_proto_rawDescGZIP(), []int{11}
-}
-
-func (x *ReadNamespaceResponse) GetBackupTime() *timestamppb.Timestamp {
-	if x != nil {
-		return x.BackupTime
-	}
-	return nil
-}
-
-func (x *ReadNamespaceResponse) GetResource() string {
-	if x != nil {
-		return x.Resource
-	}
-	return ""
-}
-
-func (x *ReadNamespaceResponse) GetObjectJson() string {
-	if x != nil {
-		return x.ObjectJson
-	}
-	return ""
-}
-
 var File_wherry_v1_backups_proto protoreflect.FileDescriptor
 
 const file_wherry_v1_backups_proto_rawDesc = "" +
@@ -962,47 +688,19 @@ const file_wherry_v1_backups_proto_rawDesc = "" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x12\n" +
 	"\x04note\x18\x02 \x01(\tR\x04note\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x16\n" +
-	"\x06series\x18\x04 \x01(\tR\x06series\"\x94\x01\n" +
-	"\x11FindBackupRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
-	"\x05claim\x18\x02 \x01(\tR\x05claim\x12;\n" +
-	"\vlatest_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"latestTime\x12\x0e\n" +
-	"\x02id\x18\x04 \x01(\tR\x02id\"\xb8\x01\n" +
-	"\x12FindBackupResponse\x12\x16\n" +
-	"\x06series\x18\x01 \x01(\tR\x06series\x12;\n" +
-	"\n" +
-	"generation\x18\x02 \x01(\v2\x1b.wherry.v1.BackupGenerationR\n" +
-	"generation\x12\x1d\n" +
-	"\n" +
-	"claim_json\x18\x03 \x01(\tR\tclaimJson\x12\x12\n" +
-	"\x04node\x18\x04 \x01(\tR\x04node\x12\x1a\n" +
-	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"q\n" +
-	"\x14ReadNamespaceRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12;\n" +
-	"\vlatest_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"latestTime\"\x91\x01\n" +
-	"\x15ReadNamespaceResponse\x12;\n" +
-	"\vbackup_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"backupTime\x12\x1a\n" +
-	"\bresource\x18\x02 \x01(\tR\bresource\x12\x1f\n" +
-	"\vobject_json\x18\x03 \x01(\tR\n" +
-	"objectJson*\x87\x01\n" +
+	"\x06series\x18\x04 \x01(\tR\x06series*\x87\x01\n" +
 	"\n" +
 	"BackupTask\x12\x1b\n" +
 	"\x17BACKUP_TASK_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12BACKUP_TASK_BACKUP\x10\x01\x12\x15\n" +
 	"\x11BACKUP_TASK_DRILL\x10\x02\x12\x16\n" +
 	"\x12BACKUP_TASK_FORGET\x10\x03\x12\x15\n" +
-	"\x11BACKUP_TASK_CLOSE\x10\x042\xb1\x03\n" +
+	"\x11BACKUP_TASK_CLOSE\x10\x042\x86\x02\n" +
 	"\aBackups\x12[\n" +
 	"\x10ConfigureBackups\x12\".wherry.v1.ConfigureBackupsRequest\x1a#.wherry.v1.ConfigureBackupsResponse\x12Q\n" +
 	"\vListBackups\x12\x1d.wherry.v1.ListBackupsRequest\x1a\x1e.wherry.v1.ListBackupsResponse\"\x03\x90\x02\x01\x12K\n" +
 	"\n" +
-	"RunBackups\x12\x1c.wherry.v1.RunBackupsRequest\x1a\x1d.wherry.v1.RunBackupsResponse0\x01\x12N\n" +
-	"\n" +
-	"FindBackup\x12\x1c.wherry.v1.FindBackupRequest\x1a\x1d.wherry.v1.FindBackupResponse\"\x03\x90\x02\x01\x12Y\n" +
-	"\rReadNamespace\x12\x1f.wherry.v1.ReadNamespaceRequest\x1a .wherry.v1.ReadNamespaceResponse\"\x03\x90\x02\x010\x01BQ\n" +
+	"RunBackups\x12\x1c.wherry.v1.RunBackupsRequest\x1a\x1d.wherry.v1.RunBackupsResponse0\x01BQ\n" +
 	"\rdev.wherry.v1B\fBackupsProtoP\x01Z0github.com/wherry-project/wherry/client/wherryv1b\x06proto3"
 
 var (
@@ -1018,7 +716,7 @@ func file_wherry_v1_backups_proto_rawDescGZIP() []byte {
 }
 
 var file_wherry_v1_backups_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wherry_v1_backups_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_wherry_v1_backups_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_wherry_v1_backups_proto_goTypes = []any{
 	(BackupTask)(0),                  // 0: wherry.v1.BackupTask
 	(*ConfigureBackupsRequest)(nil),  // 1: wherry.v1.ConfigureBackupsRequest
@@ -1029,39 +727,27 @@ var file_wherry_v1_backups_proto_goTypes = []any{
 	(*BackupGeneration)(nil),         // 6: wherry.v1.BackupGeneration
 	(*RunBackupsRequest)(nil),        // 7: wherry.v1.RunBackupsRequest
 	(*RunBackupsResponse)(nil),       // 8: wherry.v1.RunBackupsResponse
-	(*FindBackupRequest)(nil),        // 9: wherry.v1.FindBackupRequest
-	(*FindBackupResponse)(nil),       // 10: wherry.v1.FindBackupResponse
-	(*ReadNamespaceRequest)(nil),     // 11: wherry.v1.ReadNamespaceRequest
-	(*ReadNamespaceResponse)(nil),    // 12: wherry.v1.ReadNamespaceResponse
-	(*timestamppb.Timestamp)(nil),    // 13: google.protobuf.Timestamp
+	(*timestamppb.Timestamp)(nil),    // 9: google.protobuf.Timestamp
 }
 var file_wherry_v1_backups_proto_depIdxs = []int32{
 	5,  // 0: wherry.v1.ListBackupsResponse.series:type_name -> wherry.v1.BackupSeries
-	13, // 1: wherry.v1.BackupSeries.next_backup_time:type_name -> google.protobuf.Timestamp
-	13, // 2: wherry.v1.BackupSeries.last_backup_time:type_name -> google.protobuf.Timestamp
-	13, // 3: wherry.v1.BackupSeries.last_drill_time:type_name -> google.protobuf.Timestamp
+	9,  // 1: wherry.v1.BackupSeries.next_backup_time:type_name -> google.protobuf.Timestamp
+	9,  // 2: wherry.v1.BackupSeries.last_backup_time:type_name -> google.protobuf.Timestamp
+	9,  // 3: wherry.v1.BackupSeries.last_drill_time:type_name -> google.protobuf.Timestamp
 	6,  // 4: wherry.v1.BackupSeries.generations:type_name -> wherry.v1.BackupGeneration
-	13, // 5: wherry.v1.BackupGeneration.create_time:type_name -> google.protobuf.Timestamp
+	9,  // 5: wherry.v1.BackupGeneration.create_time:type_name -> google.protobuf.Timestamp
 	0,  // 6: wherry.v1.RunBackupsRequest.task:type_name -> wherry.v1.BackupTask
-	13, // 7: wherry.v1.FindBackupRequest.latest_time:type_name -> google.protobuf.Timestamp
-	6,  // 8: wherry.v1.FindBackupResponse.generation:type_name -> wherry.v1.BackupGeneration
-	13, // 9: wherry.v1.ReadNamespaceRequest.latest_time:type_name -> google.protobuf.Timestamp
-	13, // 10: wherry.v1.ReadNamespaceResponse.backup_time:type_name -> google.protobuf.Timestamp
-	1,  // 11: wherry.v1.Backups.ConfigureBackups:input_type -> wherry.v1.ConfigureBackupsRequest
-	3,  // 12: wherry.v1.Backups.ListBackups:input_type -> wherry.v1.ListBackupsRequest
-	7,  // 13: wherry.v1.Backups.RunBackups:input_type -> wherry.v1.RunBackupsRequest
-	9,  // 14: wherry.v1.Backups.FindBackup:input_type -> wherry.v1.FindBackupRequest
-	11, // 15: wherry.v1.Backups.ReadNamespace:input_type -> wherry.v1.ReadNamespaceRequest
-	2,  // 16: wherry.v1.Backups.ConfigureBackups:output_type -> wherry.v1.ConfigureBackupsResponse
-	4,  // 17: wherry.v1.Backups.ListBackups:output_type -> wherry.v1.ListBackupsResponse
-	8,  // 18: wherry.v1.Backups.RunBackups:output_type -> wherry.v1.RunBackupsResponse
-	10, // 19: wherry.v1.Backups.FindBackup:output_type -> wherry.v1.FindBackupResponse
-	12, // 20: wherry.v1.Backups.ReadNamespace:output_type -> wherry.v1.ReadNamespaceResponse
-	16, // [16:21] is the sub-list for method output_type
-	11, // [11:16] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	1,  // 7: wherry.v1.Backups.ConfigureBackups:input_type -> wherry.v1.ConfigureBackupsRequest
+	3,  // 8: wherry.v1.Backups.ListBackups:input_type -> wherry.v1.ListBackupsRequest
+	7,  // 9: wherry.v1.Backups.RunBackups:input_type -> wherry.v1.RunBackupsRequest
+	2,  // 10: wherry.v1.Backups.ConfigureBackups:output_type -> wherry.v1.ConfigureBackupsResponse
+	4,  // 11: wherry.v1.Backups.ListBackups:output_type -> wherry.v1.ListBackupsResponse
+	8,  // 12: wherry.v1.Backups.RunBackups:output_type -> wherry.v1.RunBackupsResponse
+	10, // [10:13] is the sub-list for method output_type
+	7,  // [7:10] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_backups_proto_init() }
@@ -1075,7 +761,7 @@ func file_wherry_v1_backups_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_backups_proto_rawDesc), len(file_wherry_v1_backups_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   12,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,8 +22,6 @@ const (
 	Backups_ConfigureBackups_FullMethodName = "/wherry.v1.Backups/ConfigureBackups"
 	Backups_ListBackups_FullMethodName      = "/wherry.v1.Backups/ListBackups"
 	Backups_RunBackups_FullMethodName       = "/wherry.v1.Backups/RunBackups"
-	Backups_FindBackup_FullMethodName       = "/wherry.v1.Backups/FindBackup"
-	Backups_ReadNamespace_FullMethodName    = "/wherry.v1.Backups/ReadNamespace"
 )
 
 // BackupsClient is the client API for Backups service.
@@ -31,8 +29,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Backups manages the scheduled backups of the cluster's state and of its local claims.
-// Only administrators may call it. A restore is requested by the annotation
-// local.wherry.dev/transfer of a PersistentVolume.
+// Only administrators may call it. The service History restores the backups.
 type BackupsClient interface {
 	// ConfigureBackups tries a location from every machine, creates the repository if
 	// there is none, and uses it from then on.
@@ -42,11 +39,6 @@ type BackupsClient interface {
 	// RunBackups asks the leader for a task now, and reports each series when it is done.
 	// The task continues if the call ends.
 	RunBackups(ctx context.Context, in *RunBackupsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[RunBackupsResponse], error)
-	// FindBackup selects the backup to restore, and checks that the repository has it.
-	FindBackup(ctx context.Context, in *FindBackupRequest, opts ...grpc.CallOption) (*FindBackupResponse, error)
-	// ReadNamespace returns a namespace and then its objects, from the newest backup of
-	// the state that has the namespace.
-	ReadNamespace(ctx context.Context, in *ReadNamespaceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadNamespaceResponse], error)
 }
 
 type backupsClient struct {
@@ -96,42 +88,12 @@ func (c *backupsClient) RunBackups(ctx context.Context, in *RunBackupsRequest, o
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Backups_RunBackupsClient = grpc.ServerStreamingClient[RunBackupsResponse]
 
-func (c *backupsClient) FindBackup(ctx context.Context, in *FindBackupRequest, opts ...grpc.CallOption) (*FindBackupResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(FindBackupResponse)
-	err := c.cc.Invoke(ctx, Backups_FindBackup_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *backupsClient) ReadNamespace(ctx context.Context, in *ReadNamespaceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadNamespaceResponse], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Backups_ServiceDesc.Streams[1], Backups_ReadNamespace_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[ReadNamespaceRequest, ReadNamespaceResponse]{ClientStream: stream}
-	if err := x.ClientStream.SendMsg(in); err != nil {
-		return nil, err
-	}
-	if err := x.ClientStream.CloseSend(); err != nil {
-		return nil, err
-	}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Backups_ReadNamespaceClient = grpc.ServerStreamingClient[ReadNamespaceResponse]
-
 // BackupsServer is the server API for Backups service.
 // All implementations must embed UnimplementedBackupsServer
 // for forward compatibility.
 //
 // Backups manages the scheduled backups of the cluster's state and of its local claims.
-// Only administrators may call it. A restore is requested by the annotation
-// local.wherry.dev/transfer of a PersistentVolume.
+// Only administrators may call it. The service History restores the backups.
 type BackupsServer interface {
 	// ConfigureBackups tries a location from every machine, creates the repository if
 	// there is none, and uses it from then on.
@@ -141,11 +103,6 @@ type BackupsServer interface {
 	// RunBackups asks the leader for a task now, and reports each series when it is done.
 	// The task continues if the call ends.
 	RunBackups(*RunBackupsRequest, grpc.ServerStreamingServer[RunBackupsResponse]) error
-	// FindBackup selects the backup to restore, and checks that the repository has it.
-	FindBackup(context.Context, *FindBackupRequest) (*FindBackupResponse, error)
-	// ReadNamespace returns a namespace and then its objects, from the newest backup of
-	// the state that has the namespace.
-	ReadNamespace(*ReadNamespaceRequest, grpc.ServerStreamingServer[ReadNamespaceResponse]) error
 	mustEmbedUnimplementedBackupsServer()
 }
 
@@ -164,12 +121,6 @@ func (UnimplementedBackupsServer) ListBackups(context.Context, *ListBackupsReque
 }
 func (UnimplementedBackupsServer) RunBackups(*RunBackupsRequest, grpc.ServerStreamingServer[RunBackupsResponse]) error {
 	return status.Error(codes.Unimplemented, "method RunBackups not implemented")
-}
-func (UnimplementedBackupsServer) FindBackup(context.Context, *FindBackupRequest) (*FindBackupResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method FindBackup not implemented")
-}
-func (UnimplementedBackupsServer) ReadNamespace(*ReadNamespaceRequest, grpc.ServerStreamingServer[ReadNamespaceResponse]) error {
-	return status.Error(codes.Unimplemented, "method ReadNamespace not implemented")
 }
 func (UnimplementedBackupsServer) mustEmbedUnimplementedBackupsServer() {}
 func (UnimplementedBackupsServer) testEmbeddedByValue()                 {}
@@ -239,35 +190,6 @@ func _Backups_RunBackups_Handler(srv interface{}, stream grpc.ServerStream) erro
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Backups_RunBackupsServer = grpc.ServerStreamingServer[RunBackupsResponse]
 
-func _Backups_FindBackup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(FindBackupRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(BackupsServer).FindBackup(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Backups_FindBackup_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(BackupsServer).FindBackup(ctx, req.(*FindBackupRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Backups_ReadNamespace_Handler(srv interface{}, stream grpc.ServerStream) error {
-	m := new(ReadNamespaceRequest)
-	if err := stream.RecvMsg(m); err != nil {
-		return err
-	}
-	return srv.(BackupsServer).ReadNamespace(m, &grpc.GenericServerStream[ReadNamespaceRequest, ReadNamespaceResponse]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Backups_ReadNamespaceServer = grpc.ServerStreamingServer[ReadNamespaceResponse]
-
 // Backups_ServiceDesc is the grpc.ServiceDesc for Backups service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -283,20 +205,11 @@ var Backups_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "ListBackups",
 			Handler:    _Backups_ListBackups_Handler,
 		},
-		{
-			MethodName: "FindBackup",
-			Handler:    _Backups_FindBackup_Handler,
-		},
 	},
 	Streams: []grpc.StreamDesc{
 		{
 			StreamName:    "RunBackups",
 			Handler:       _Backups_RunBackups_Handler,
-			ServerStreams: true,
-		},
-		{
-			StreamName:    "ReadNamespace",
-			Handler:       _Backups_ReadNamespace_Handler,
 			ServerStreams: true,
 		},
 	},

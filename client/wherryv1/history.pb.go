@@ -162,7 +162,9 @@ type ListRestorePointsRequest struct {
 	// Required. The namespace's name. The namespace may have been deleted.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// If set, only the data of this claim or workload count.
-	Subject       *HistorySubject `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	Subject *HistorySubject `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	// Give each node 15 seconds to list its data, instead of two.
+	WaitForNodes  bool `protobuf:"varint,3,opt,name=wait_for_nodes,json=waitForNodes,proto3" json:"wait_for_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -209,6 +211,13 @@ func (x *ListRestorePointsRequest) GetSubject() *HistorySubject {
 		return x.Subject
 	}
 	return nil
+}
+
+func (x *ListRestorePointsRequest) GetWaitForNodes() bool {
+	if x != nil {
+		return x.WaitForNodes
+	}
+	return false
 }
 
 // HistorySubject is a claim or a workload.
@@ -621,14 +630,559 @@ type DataCopy_Claim struct {
 
 func (*DataCopy_Claim) isDataCopy_Data() {}
 
+// The request of Restore.
+type RestoreRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required. The namespace's name. The namespace may have been deleted.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// If set, only this claim or workload returns.
+	Subject *HistorySubject `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	// The moment to return to. Without it, the restore brings back what is missing, in its
+	// newest state, and replaces nothing.
+	//
+	// Types that are valid to be assigned to Moment:
+	//
+	//	*RestoreRequest_Point
+	//	*RestoreRequest_LatestTime
+	Moment isRestoreRequest_Moment `protobuf_oneof:"moment"`
+	// Leave the objects as they are.
+	DataOnly bool `protobuf:"varint,5,opt,name=data_only,json=dataOnly,proto3" json:"data_only,omitempty"`
+	// The claim that gets the data instead of the subject, which must be a claim.
+	TargetClaim string `protobuf:"bytes,6,opt,name=target_claim,json=targetClaim,proto3" json:"target_claim,omitempty"`
+	// The node for new volumes. By default the cluster chooses it.
+	Node string `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
+	// If set, the restore is refused unless its plan has this etag.
+	Etag string `protobuf:"bytes,8,opt,name=etag,proto3" json:"etag,omitempty"`
+	// Only send the plan, and change nothing.
+	ValidateOnly bool `protobuf:"varint,9,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// A call with the same ID follows the same restore. At most 128 bytes.
+	RequestId string `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Fail instead of beginning a restore, if none has the request_id.
+	FollowOnly    bool `protobuf:"varint,11,opt,name=follow_only,json=followOnly,proto3" json:"follow_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreRequest) Reset() {
+	*x = RestoreRequest{}
+	mi := &file_wherry_v1_history_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreRequest) ProtoMessage() {}
+
+func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_history_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
+func (*RestoreRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_history_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *RestoreRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *RestoreRequest) GetSubject() *HistorySubject {
+	if x != nil {
+		return x.Subject
+	}
+	return nil
+}
+
+func (x *RestoreRequest) GetMoment() isRestoreRequest_Moment {
+	if x != nil {
+		return x.Moment
+	}
+	return nil
+}
+
+func (x *RestoreRequest) GetPoint() string {
+	if x != nil {
+		if x, ok := x.Moment.(*RestoreRequest_Point); ok {
+			return x.Point
+		}
+	}
+	return ""
+}
+
+func (x *RestoreRequest) GetLatestTime() *timestamppb.Timestamp {
+	if x != nil {
+		if x, ok := x.Moment.(*RestoreRequest_LatestTime); ok {
+			return x.LatestTime
+		}
+	}
+	return nil
+}
+
+func (x *RestoreRequest) GetDataOnly() bool {
+	if x != nil {
+		return x.DataOnly
+	}
+	return false
+}
+
+func (x *RestoreRequest) GetTargetClaim() string {
+	if x != nil {
+		return x.TargetClaim
+	}
+	return ""
+}
+
+func (x *RestoreRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *RestoreRequest) GetEtag() string {
+	if x != nil {
+		return x.Etag
+	}
+	return ""
+}
+
+func (x *RestoreRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+func (x *RestoreRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *RestoreRequest) GetFollowOnly() bool {
+	if x != nil {
+		return x.FollowOnly
+	}
+	return false
+}
+
+type isRestoreRequest_Moment interface {
+	isRestoreRequest_Moment()
+}
+
+type RestoreRequest_Point struct {
+	// The ID of a point; the name of a VolumeSnapshot; VOLUME or VOLUME@NODE; or one of
+	// last-backup, before-update and before-restore, for the newest such point.
+	Point string `protobuf:"bytes,3,opt,name=point,proto3,oneof"`
+}
+
+type RestoreRequest_LatestTime struct {
+	// Selects the newest point up to this time.
+	LatestTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=latest_time,json=latestTime,proto3,oneof"`
+}
+
+func (*RestoreRequest_Point) isRestoreRequest_Moment() {}
+
+func (*RestoreRequest_LatestTime) isRestoreRequest_Moment() {}
+
+// A response of Restore.
+type RestoreResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Only in the first response.
+	Plan *RestorePlan `protobuf:"bytes,1,opt,name=plan,proto3" json:"plan,omitempty"`
+	// How far the restore has come.
+	Progress *Progress `protobuf:"bytes,2,opt,name=progress,proto3" json:"progress,omitempty"`
+	// The bytes that have arrived from the repository.
+	RestoredBytes int64 `protobuf:"varint,3,opt,name=restored_bytes,json=restoredBytes,proto3" json:"restored_bytes,omitempty"`
+	// The bytes that come from the repository in all; 0 if there are none, or if unknown.
+	TotalBytes    int64 `protobuf:"varint,4,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreResponse) Reset() {
+	*x = RestoreResponse{}
+	mi := &file_wherry_v1_history_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreResponse) ProtoMessage() {}
+
+func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_history_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
+func (*RestoreResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_history_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *RestoreResponse) GetPlan() *RestorePlan {
+	if x != nil {
+		return x.Plan
+	}
+	return nil
+}
+
+func (x *RestoreResponse) GetProgress() *Progress {
+	if x != nil {
+		return x.Progress
+	}
+	return nil
+}
+
+func (x *RestoreResponse) GetRestoredBytes() int64 {
+	if x != nil {
+		return x.RestoredBytes
+	}
+	return 0
+}
+
+func (x *RestoreResponse) GetTotalBytes() int64 {
+	if x != nil {
+		return x.TotalBytes
+	}
+	return 0
+}
+
+// RestorePlan says what a restore does.
+type RestorePlan struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Stands for the changes to data and objects.
+	Etag string `protobuf:"bytes,1,opt,name=etag,proto3" json:"etag,omitempty"`
+	// The claims that get data.
+	Claims []*ClaimRestore `protobuf:"bytes,2,rep,name=claims,proto3" json:"claims,omitempty"`
+	// The objects that are created, as KIND/NAME.
+	CreatedObjects []string `protobuf:"bytes,3,rep,name=created_objects,json=createdObjects,proto3" json:"created_objects,omitempty"`
+	// The workloads whose templates return, and the ConfigMaps and Secrets whose data return.
+	UpdatedObjects []string `protobuf:"bytes,4,rep,name=updated_objects,json=updatedObjects,proto3" json:"updated_objects,omitempty"`
+	// The moment that the objects are from. Absent if no object returns.
+	ObjectsTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=objects_time,json=objectsTime,proto3" json:"objects_time,omitempty"`
+	// The pods that are stopped.
+	StoppedPods []string `protobuf:"bytes,6,rep,name=stopped_pods,json=stoppedPods,proto3" json:"stopped_pods,omitempty"`
+	// Where the result is not of one moment, and what is left out.
+	Warnings []string `protobuf:"bytes,7,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// An earlier call with the same arguments has begun this restore.
+	Running       bool `protobuf:"varint,8,opt,name=running,proto3" json:"running,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestorePlan) Reset() {
+	*x = RestorePlan{}
+	mi := &file_wherry_v1_history_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestorePlan) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestorePlan) ProtoMessage() {}
+
+func (x *RestorePlan) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_history_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestorePlan.ProtoReflect.Descriptor instead.
+func (*RestorePlan) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_history_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *RestorePlan) GetEtag() string {
+	if x != nil {
+		return x.Etag
+	}
+	return ""
+}
+
+func (x *RestorePlan) GetClaims() []*ClaimRestore {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+func (x *RestorePlan) GetCreatedObjects() []string {
+	if x != nil {
+		return x.CreatedObjects
+	}
+	return nil
+}
+
+func (x *RestorePlan) GetUpdatedObjects() []string {
+	if x != nil {
+		return x.UpdatedObjects
+	}
+	return nil
+}
+
+func (x *RestorePlan) GetObjectsTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ObjectsTime
+	}
+	return nil
+}
+
+func (x *RestorePlan) GetStoppedPods() []string {
+	if x != nil {
+		return x.StoppedPods
+	}
+	return nil
+}
+
+func (x *RestorePlan) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+func (x *RestorePlan) GetRunning() bool {
+	if x != nil {
+		return x.Running
+	}
+	return false
+}
+
+// ClaimRestore is the part of a plan for one claim.
+type ClaimRestore struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The claim that gets the data.
+	Claim string `protobuf:"bytes,1,opt,name=claim,proto3" json:"claim,omitempty"`
+	// The data.
+	Copy *DataCopy `protobuf:"bytes,2,opt,name=copy,proto3" json:"copy,omitempty"`
+	// The node of the claim afterwards.
+	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
+	// The claim has data, which become a point with the reason BEFORE_RESTORE.
+	ReplacesData  bool `protobuf:"varint,4,opt,name=replaces_data,json=replacesData,proto3" json:"replaces_data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClaimRestore) Reset() {
+	*x = ClaimRestore{}
+	mi := &file_wherry_v1_history_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClaimRestore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClaimRestore) ProtoMessage() {}
+
+func (x *ClaimRestore) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_history_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClaimRestore.ProtoReflect.Descriptor instead.
+func (*ClaimRestore) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_history_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ClaimRestore) GetClaim() string {
+	if x != nil {
+		return x.Claim
+	}
+	return ""
+}
+
+func (x *ClaimRestore) GetCopy() *DataCopy {
+	if x != nil {
+		return x.Copy
+	}
+	return nil
+}
+
+func (x *ClaimRestore) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *ClaimRestore) GetReplacesData() bool {
+	if x != nil {
+		return x.ReplacesData
+	}
+	return false
+}
+
+// The request of CancelRestore.
+type CancelRestoreRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required. The namespace's name.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// If set, only the restores that concern this claim or workload end.
+	Subject *HistorySubject `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	// Only check the request, and change nothing.
+	ValidateOnly  bool `protobuf:"varint,3,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelRestoreRequest) Reset() {
+	*x = CancelRestoreRequest{}
+	mi := &file_wherry_v1_history_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelRestoreRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelRestoreRequest) ProtoMessage() {}
+
+func (x *CancelRestoreRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_history_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelRestoreRequest.ProtoReflect.Descriptor instead.
+func (*CancelRestoreRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_history_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *CancelRestoreRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *CancelRestoreRequest) GetSubject() *HistorySubject {
+	if x != nil {
+		return x.Subject
+	}
+	return nil
+}
+
+func (x *CancelRestoreRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+// The response of CancelRestore.
+type CancelRestoreResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The claims that had got their data already.
+	RestoredClaims []string `protobuf:"bytes,1,rep,name=restored_claims,json=restoredClaims,proto3" json:"restored_claims,omitempty"`
+	// The claims that had not.
+	UnrestoredClaims []string `protobuf:"bytes,2,rep,name=unrestored_claims,json=unrestoredClaims,proto3" json:"unrestored_claims,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *CancelRestoreResponse) Reset() {
+	*x = CancelRestoreResponse{}
+	mi := &file_wherry_v1_history_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelRestoreResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelRestoreResponse) ProtoMessage() {}
+
+func (x *CancelRestoreResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_history_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelRestoreResponse.ProtoReflect.Descriptor instead.
+func (*CancelRestoreResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_history_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *CancelRestoreResponse) GetRestoredClaims() []string {
+	if x != nil {
+		return x.RestoredClaims
+	}
+	return nil
+}
+
+func (x *CancelRestoreResponse) GetUnrestoredClaims() []string {
+	if x != nil {
+		return x.UnrestoredClaims
+	}
+	return nil
+}
+
 var File_wherry_v1_history_proto protoreflect.FileDescriptor
 
 const file_wherry_v1_history_proto_rawDesc = "" +
 	"\n" +
-	"\x17wherry/v1/history.proto\x12\twherry.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"m\n" +
+	"\x17wherry/v1/history.proto\x12\twherry.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17wherry/v1/volumes.proto\"\x93\x01\n" +
 	"\x18ListRestorePointsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x123\n" +
-	"\asubject\x18\x02 \x01(\v2\x19.wherry.v1.HistorySubjectR\asubject\"8\n" +
+	"\asubject\x18\x02 \x01(\v2\x19.wherry.v1.HistorySubjectR\asubject\x12$\n" +
+	"\x0ewait_for_nodes\x18\x03 \x01(\bR\fwaitForNodes\"8\n" +
 	"\x0eHistorySubject\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"\x98\x01\n" +
@@ -661,7 +1215,51 @@ const file_wherry_v1_history_proto_rawDesc = "" +
 	"\x06images\x18\t \x03(\tR\x06images\x12\"\n" +
 	"\finconsistent\x18\n" +
 	" \x01(\bR\finconsistentB\x06\n" +
-	"\x04data*\xbf\x02\n" +
+	"\x04data\"\x91\x03\n" +
+	"\x0eRestoreRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x123\n" +
+	"\asubject\x18\x02 \x01(\v2\x19.wherry.v1.HistorySubjectR\asubject\x12\x16\n" +
+	"\x05point\x18\x03 \x01(\tH\x00R\x05point\x12=\n" +
+	"\vlatest_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\n" +
+	"latestTime\x12\x1b\n" +
+	"\tdata_only\x18\x05 \x01(\bR\bdataOnly\x12!\n" +
+	"\ftarget_claim\x18\x06 \x01(\tR\vtargetClaim\x12\x12\n" +
+	"\x04node\x18\a \x01(\tR\x04node\x12\x12\n" +
+	"\x04etag\x18\b \x01(\tR\x04etag\x12#\n" +
+	"\rvalidate_only\x18\t \x01(\bR\fvalidateOnly\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\n" +
+	" \x01(\tR\trequestId\x12\x1f\n" +
+	"\vfollow_only\x18\v \x01(\bR\n" +
+	"followOnlyB\b\n" +
+	"\x06moment\"\xb6\x01\n" +
+	"\x0fRestoreResponse\x12*\n" +
+	"\x04plan\x18\x01 \x01(\v2\x16.wherry.v1.RestorePlanR\x04plan\x12/\n" +
+	"\bprogress\x18\x02 \x01(\v2\x13.wherry.v1.ProgressR\bprogress\x12%\n" +
+	"\x0erestored_bytes\x18\x03 \x01(\x03R\rrestoredBytes\x12\x1f\n" +
+	"\vtotal_bytes\x18\x04 \x01(\x03R\n" +
+	"totalBytes\"\xbc\x02\n" +
+	"\vRestorePlan\x12\x12\n" +
+	"\x04etag\x18\x01 \x01(\tR\x04etag\x12/\n" +
+	"\x06claims\x18\x02 \x03(\v2\x17.wherry.v1.ClaimRestoreR\x06claims\x12'\n" +
+	"\x0fcreated_objects\x18\x03 \x03(\tR\x0ecreatedObjects\x12'\n" +
+	"\x0fupdated_objects\x18\x04 \x03(\tR\x0eupdatedObjects\x12=\n" +
+	"\fobjects_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\vobjectsTime\x12!\n" +
+	"\fstopped_pods\x18\x06 \x03(\tR\vstoppedPods\x12\x1a\n" +
+	"\bwarnings\x18\a \x03(\tR\bwarnings\x12\x18\n" +
+	"\arunning\x18\b \x01(\bR\arunning\"\x86\x01\n" +
+	"\fClaimRestore\x12\x14\n" +
+	"\x05claim\x18\x01 \x01(\tR\x05claim\x12'\n" +
+	"\x04copy\x18\x02 \x01(\v2\x13.wherry.v1.DataCopyR\x04copy\x12\x12\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\x12#\n" +
+	"\rreplaces_data\x18\x04 \x01(\bR\freplacesData\"\x8e\x01\n" +
+	"\x14CancelRestoreRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x123\n" +
+	"\asubject\x18\x02 \x01(\v2\x19.wherry.v1.HistorySubjectR\asubject\x12#\n" +
+	"\rvalidate_only\x18\x03 \x01(\bR\fvalidateOnly\"m\n" +
+	"\x15CancelRestoreResponse\x12'\n" +
+	"\x0frestored_claims\x18\x01 \x03(\tR\x0erestoredClaims\x12+\n" +
+	"\x11unrestored_claims\x18\x02 \x03(\tR\x10unrestoredClaims*\xbf\x02\n" +
 	"\x12RestorePointReason\x12$\n" +
 	" RESTORE_POINT_REASON_UNSPECIFIED\x10\x00\x12\"\n" +
 	"\x1eRESTORE_POINT_REASON_SCHEDULED\x10\x01\x12\"\n" +
@@ -676,9 +1274,11 @@ const file_wherry_v1_history_proto_rawDesc = "" +
 	"\x15DATA_COPY_FORM_VOLUME\x10\x01\x12\x18\n" +
 	"\x14DATA_COPY_FORM_TRASH\x10\x02\x12\x1b\n" +
 	"\x17DATA_COPY_FORM_SNAPSHOT\x10\x03\x12\x19\n" +
-	"\x15DATA_COPY_FORM_BACKUP\x10\x042n\n" +
+	"\x15DATA_COPY_FORM_BACKUP\x10\x042\x86\x02\n" +
 	"\aHistory\x12c\n" +
-	"\x11ListRestorePoints\x12#.wherry.v1.ListRestorePointsRequest\x1a$.wherry.v1.ListRestorePointsResponse\"\x03\x90\x02\x01BQ\n" +
+	"\x11ListRestorePoints\x12#.wherry.v1.ListRestorePointsRequest\x1a$.wherry.v1.ListRestorePointsResponse\"\x03\x90\x02\x01\x12B\n" +
+	"\aRestore\x12\x19.wherry.v1.RestoreRequest\x1a\x1a.wherry.v1.RestoreResponse0\x01\x12R\n" +
+	"\rCancelRestore\x12\x1f.wherry.v1.CancelRestoreRequest\x1a .wherry.v1.CancelRestoreResponseBQ\n" +
 	"\rdev.wherry.v1B\fHistoryProtoP\x01Z0github.com/wherry-project/wherry/client/wherryv1b\x06proto3"
 
 var (
@@ -694,7 +1294,7 @@ func file_wherry_v1_history_proto_rawDescGZIP() []byte {
 }
 
 var file_wherry_v1_history_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_wherry_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_wherry_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_wherry_v1_history_proto_goTypes = []any{
 	(RestorePointReason)(0),           // 0: wherry.v1.RestorePointReason
 	(DataCopyForm)(0),                 // 1: wherry.v1.DataCopyForm
@@ -704,26 +1304,45 @@ var file_wherry_v1_history_proto_goTypes = []any{
 	(*UnavailablePlace)(nil),          // 5: wherry.v1.UnavailablePlace
 	(*RestorePoint)(nil),              // 6: wherry.v1.RestorePoint
 	(*DataCopy)(nil),                  // 7: wherry.v1.DataCopy
-	(*timestamppb.Timestamp)(nil),     // 8: google.protobuf.Timestamp
+	(*RestoreRequest)(nil),            // 8: wherry.v1.RestoreRequest
+	(*RestoreResponse)(nil),           // 9: wherry.v1.RestoreResponse
+	(*RestorePlan)(nil),               // 10: wherry.v1.RestorePlan
+	(*ClaimRestore)(nil),              // 11: wherry.v1.ClaimRestore
+	(*CancelRestoreRequest)(nil),      // 12: wherry.v1.CancelRestoreRequest
+	(*CancelRestoreResponse)(nil),     // 13: wherry.v1.CancelRestoreResponse
+	(*timestamppb.Timestamp)(nil),     // 14: google.protobuf.Timestamp
+	(*Progress)(nil),                  // 15: wherry.v1.Progress
 }
 var file_wherry_v1_history_proto_depIdxs = []int32{
 	3,  // 0: wherry.v1.ListRestorePointsRequest.subject:type_name -> wherry.v1.HistorySubject
 	6,  // 1: wherry.v1.ListRestorePointsResponse.points:type_name -> wherry.v1.RestorePoint
 	5,  // 2: wherry.v1.ListRestorePointsResponse.unavailable_places:type_name -> wherry.v1.UnavailablePlace
-	8,  // 3: wherry.v1.RestorePoint.create_time:type_name -> google.protobuf.Timestamp
+	14, // 3: wherry.v1.RestorePoint.create_time:type_name -> google.protobuf.Timestamp
 	0,  // 4: wherry.v1.RestorePoint.reason:type_name -> wherry.v1.RestorePointReason
 	7,  // 5: wherry.v1.RestorePoint.copies:type_name -> wherry.v1.DataCopy
-	8,  // 6: wherry.v1.RestorePoint.objects_time:type_name -> google.protobuf.Timestamp
+	14, // 6: wherry.v1.RestorePoint.objects_time:type_name -> google.protobuf.Timestamp
 	1,  // 7: wherry.v1.DataCopy.form:type_name -> wherry.v1.DataCopyForm
-	8,  // 8: wherry.v1.DataCopy.create_time:type_name -> google.protobuf.Timestamp
-	8,  // 9: wherry.v1.DataCopy.expire_time:type_name -> google.protobuf.Timestamp
-	2,  // 10: wherry.v1.History.ListRestorePoints:input_type -> wherry.v1.ListRestorePointsRequest
-	4,  // 11: wherry.v1.History.ListRestorePoints:output_type -> wherry.v1.ListRestorePointsResponse
-	11, // [11:12] is the sub-list for method output_type
-	10, // [10:11] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	14, // 8: wherry.v1.DataCopy.create_time:type_name -> google.protobuf.Timestamp
+	14, // 9: wherry.v1.DataCopy.expire_time:type_name -> google.protobuf.Timestamp
+	3,  // 10: wherry.v1.RestoreRequest.subject:type_name -> wherry.v1.HistorySubject
+	14, // 11: wherry.v1.RestoreRequest.latest_time:type_name -> google.protobuf.Timestamp
+	10, // 12: wherry.v1.RestoreResponse.plan:type_name -> wherry.v1.RestorePlan
+	15, // 13: wherry.v1.RestoreResponse.progress:type_name -> wherry.v1.Progress
+	11, // 14: wherry.v1.RestorePlan.claims:type_name -> wherry.v1.ClaimRestore
+	14, // 15: wherry.v1.RestorePlan.objects_time:type_name -> google.protobuf.Timestamp
+	7,  // 16: wherry.v1.ClaimRestore.copy:type_name -> wherry.v1.DataCopy
+	3,  // 17: wherry.v1.CancelRestoreRequest.subject:type_name -> wherry.v1.HistorySubject
+	2,  // 18: wherry.v1.History.ListRestorePoints:input_type -> wherry.v1.ListRestorePointsRequest
+	8,  // 19: wherry.v1.History.Restore:input_type -> wherry.v1.RestoreRequest
+	12, // 20: wherry.v1.History.CancelRestore:input_type -> wherry.v1.CancelRestoreRequest
+	4,  // 21: wherry.v1.History.ListRestorePoints:output_type -> wherry.v1.ListRestorePointsResponse
+	9,  // 22: wherry.v1.History.Restore:output_type -> wherry.v1.RestoreResponse
+	13, // 23: wherry.v1.History.CancelRestore:output_type -> wherry.v1.CancelRestoreResponse
+	21, // [21:24] is the sub-list for method output_type
+	18, // [18:21] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_history_proto_init() }
@@ -731,8 +1350,13 @@ func file_wherry_v1_history_proto_init() {
 	if File_wherry_v1_history_proto != nil {
 		return
 	}
+	file_wherry_v1_volumes_proto_init()
 	file_wherry_v1_history_proto_msgTypes[5].OneofWrappers = []any{
 		(*DataCopy_Claim)(nil),
+	}
+	file_wherry_v1_history_proto_msgTypes[6].OneofWrappers = []any{
+		(*RestoreRequest_Point)(nil),
+		(*RestoreRequest_LatestTime)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -740,7 +1364,7 @@ func file_wherry_v1_history_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_history_proto_rawDesc), len(file_wherry_v1_history_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   6,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

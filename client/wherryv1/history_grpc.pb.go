@@ -20,6 +20,8 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	History_ListRestorePoints_FullMethodName = "/wherry.v1.History/ListRestorePoints"
+	History_Restore_FullMethodName           = "/wherry.v1.History/Restore"
+	History_CancelRestore_FullMethodName     = "/wherry.v1.History/CancelRestore"
 )
 
 // HistoryClient is the client API for History service.
@@ -32,6 +34,16 @@ type HistoryClient interface {
 	// caller needs the rights to list the claims and the pods of the namespace. Only
 	// administrators get the points of a former namespace with the same name.
 	ListRestorePoints(ctx context.Context, in *ListRestorePointsRequest, opts ...grpc.CallOption) (*ListRestorePointsResponse, error)
+	// Restore returns a namespace, a workload or a claim to a restore point. Only cluster
+	// administrators may call it. The first response has the plan, and means that the restore
+	// is stored: it continues if the call ends. The status OK means that it is complete.
+	//
+	// If the caller must choose a point, the error is FAILED_PRECONDITION, with a violation of
+	// the type CHOICE and the subject points/ID for each candidate.
+	Restore(ctx context.Context, in *RestoreRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[RestoreResponse], error)
+	// CancelRestore ends the unfinished and failed restores of a namespace, a workload or a
+	// claim. Their pods start with the data that the claims have then.
+	CancelRestore(ctx context.Context, in *CancelRestoreRequest, opts ...grpc.CallOption) (*CancelRestoreResponse, error)
 }
 
 type historyClient struct {
@@ -52,6 +64,35 @@ func (c *historyClient) ListRestorePoints(ctx context.Context, in *ListRestorePo
 	return out, nil
 }
 
+func (c *historyClient) Restore(ctx context.Context, in *RestoreRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[RestoreResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &History_ServiceDesc.Streams[0], History_Restore_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[RestoreRequest, RestoreResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type History_RestoreClient = grpc.ServerStreamingClient[RestoreResponse]
+
+func (c *historyClient) CancelRestore(ctx context.Context, in *CancelRestoreRequest, opts ...grpc.CallOption) (*CancelRestoreResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CancelRestoreResponse)
+	err := c.cc.Invoke(ctx, History_CancelRestore_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // HistoryServer is the server API for History service.
 // All implementations must embed UnimplementedHistoryServer
 // for forward compatibility.
@@ -62,6 +103,16 @@ type HistoryServer interface {
 	// caller needs the rights to list the claims and the pods of the namespace. Only
 	// administrators get the points of a former namespace with the same name.
 	ListRestorePoints(context.Context, *ListRestorePointsRequest) (*ListRestorePointsResponse, error)
+	// Restore returns a namespace, a workload or a claim to a restore point. Only cluster
+	// administrators may call it. The first response has the plan, and means that the restore
+	// is stored: it continues if the call ends. The status OK means that it is complete.
+	//
+	// If the caller must choose a point, the error is FAILED_PRECONDITION, with a violation of
+	// the type CHOICE and the subject points/ID for each candidate.
+	Restore(*RestoreRequest, grpc.ServerStreamingServer[RestoreResponse]) error
+	// CancelRestore ends the unfinished and failed restores of a namespace, a workload or a
+	// claim. Their pods start with the data that the claims have then.
+	CancelRestore(context.Context, *CancelRestoreRequest) (*CancelRestoreResponse, error)
 	mustEmbedUnimplementedHistoryServer()
 }
 
@@ -74,6 +125,12 @@ type UnimplementedHistoryServer struct{}
 
 func (UnimplementedHistoryServer) ListRestorePoints(context.Context, *ListRestorePointsRequest) (*ListRestorePointsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListRestorePoints not implemented")
+}
+func (UnimplementedHistoryServer) Restore(*RestoreRequest, grpc.ServerStreamingServer[RestoreResponse]) error {
+	return status.Error(codes.Unimplemented, "method Restore not implemented")
+}
+func (UnimplementedHistoryServer) CancelRestore(context.Context, *CancelRestoreRequest) (*CancelRestoreResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CancelRestore not implemented")
 }
 func (UnimplementedHistoryServer) mustEmbedUnimplementedHistoryServer() {}
 func (UnimplementedHistoryServer) testEmbeddedByValue()                 {}
@@ -114,6 +171,35 @@ func _History_ListRestorePoints_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _History_Restore_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(RestoreRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(HistoryServer).Restore(m, &grpc.GenericServerStream[RestoreRequest, RestoreResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type History_RestoreServer = grpc.ServerStreamingServer[RestoreResponse]
+
+func _History_CancelRestore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CancelRestoreRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HistoryServer).CancelRestore(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: History_CancelRestore_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HistoryServer).CancelRestore(ctx, req.(*CancelRestoreRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // History_ServiceDesc is the grpc.ServiceDesc for History service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -125,7 +211,17 @@ var History_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "ListRestorePoints",
 			Handler:    _History_ListRestorePoints_Handler,
 		},
+		{
+			MethodName: "CancelRestore",
+			Handler:    _History_CancelRestore_Handler,
+		},
 	},
-	Streams:  []grpc.StreamDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "Restore",
+			Handler:       _History_Restore_Handler,
+			ServerStreams: true,
+		},
+	},
 	Metadata: "wherry/v1/history.proto",
 }

@@ -540,9 +540,7 @@ type DeletedVolume struct {
 	// When the data leave the trash. Absent for retained data, which are not in the trash.
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	// The data are retained, and their PersistentVolume still exists.
-	Released bool `protobuf:"varint,7,opt,name=released,proto3" json:"released,omitempty"`
-	// The PersistentVolume that describes the data, as JSON.
-	VolumeJson    string `protobuf:"bytes,8,opt,name=volume_json,json=volumeJson,proto3" json:"volume_json,omitempty"`
+	Released      bool `protobuf:"varint,7,opt,name=released,proto3" json:"released,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -626,13 +624,6 @@ func (x *DeletedVolume) GetReleased() bool {
 	return false
 }
 
-func (x *DeletedVolume) GetVolumeJson() string {
-	if x != nil {
-		return x.VolumeJson
-	}
-	return ""
-}
-
 // UnlistedNode is a node that has failed to list its deleted volumes.
 type UnlistedNode struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -688,116 +679,6 @@ func (x *UnlistedNode) GetError() string {
 	return ""
 }
 
-// The request of InspectVolume.
-type InspectVolumeRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Required. The name of the PersistentVolume.
-	Volume string `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
-	// The node to ask; default: the node that should have the data.
-	Node          string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *InspectVolumeRequest) Reset() {
-	*x = InspectVolumeRequest{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[8]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *InspectVolumeRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*InspectVolumeRequest) ProtoMessage() {}
-
-func (x *InspectVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[8]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use InspectVolumeRequest.ProtoReflect.Descriptor instead.
-func (*InspectVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *InspectVolumeRequest) GetVolume() string {
-	if x != nil {
-		return x.Volume
-	}
-	return ""
-}
-
-func (x *InspectVolumeRequest) GetNode() string {
-	if x != nil {
-		return x.Node
-	}
-	return ""
-}
-
-// The response of InspectVolume.
-type InspectVolumeResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The node has the data.
-	Present bool `protobuf:"varint,1,opt,name=present,proto3" json:"present,omitempty"`
-	// Pods use the data, or the node is reading or writing them.
-	Busy          bool `protobuf:"varint,2,opt,name=busy,proto3" json:"busy,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *InspectVolumeResponse) Reset() {
-	*x = InspectVolumeResponse{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *InspectVolumeResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*InspectVolumeResponse) ProtoMessage() {}
-
-func (x *InspectVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use InspectVolumeResponse.ProtoReflect.Descriptor instead.
-func (*InspectVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{9}
-}
-
-func (x *InspectVolumeResponse) GetPresent() bool {
-	if x != nil {
-		return x.Present
-	}
-	return false
-}
-
-func (x *InspectVolumeResponse) GetBusy() bool {
-	if x != nil {
-		return x.Busy
-	}
-	return false
-}
-
 // A message of ImportVolume. All fields but data count only in the first message.
 type ImportVolumeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -823,7 +704,7 @@ type ImportVolumeRequest struct {
 
 func (x *ImportVolumeRequest) Reset() {
 	*x = ImportVolumeRequest{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[10]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -835,7 +716,7 @@ func (x *ImportVolumeRequest) String() string {
 func (*ImportVolumeRequest) ProtoMessage() {}
 
 func (x *ImportVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[10]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -848,7 +729,7 @@ func (x *ImportVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ImportVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{10}
+	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ImportVolumeRequest) GetNamespace() string {
@@ -922,7 +803,7 @@ type ImportVolumeResponse struct {
 
 func (x *ImportVolumeResponse) Reset() {
 	*x = ImportVolumeResponse{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[11]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -934,7 +815,7 @@ func (x *ImportVolumeResponse) String() string {
 func (*ImportVolumeResponse) ProtoMessage() {}
 
 func (x *ImportVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[11]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -947,7 +828,7 @@ func (x *ImportVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVolumeResponse.ProtoReflect.Descriptor instead.
 func (*ImportVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{11}
+	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ImportVolumeResponse) GetNode() string {
@@ -986,7 +867,7 @@ type ExportVolumeRequest struct {
 
 func (x *ExportVolumeRequest) Reset() {
 	*x = ExportVolumeRequest{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[12]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -998,7 +879,7 @@ func (x *ExportVolumeRequest) String() string {
 func (*ExportVolumeRequest) ProtoMessage() {}
 
 func (x *ExportVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[12]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1011,7 +892,7 @@ func (x *ExportVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ExportVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{12}
+	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ExportVolumeRequest) GetNamespace() string {
@@ -1046,7 +927,7 @@ type ExportVolumeResponse struct {
 
 func (x *ExportVolumeResponse) Reset() {
 	*x = ExportVolumeResponse{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[13]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1058,7 +939,7 @@ func (x *ExportVolumeResponse) String() string {
 func (*ExportVolumeResponse) ProtoMessage() {}
 
 func (x *ExportVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[13]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1071,7 +952,7 @@ func (x *ExportVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVolumeResponse.ProtoReflect.Descriptor instead.
 func (*ExportVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{13}
+	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExportVolumeResponse) GetData() []byte {
@@ -1096,7 +977,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[14]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1108,7 +989,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[14]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1121,7 +1002,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{14}
+	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Progress) GetDetail() string {
@@ -1166,7 +1047,7 @@ type SnapshotVolumeRequest struct {
 
 func (x *SnapshotVolumeRequest) Reset() {
 	*x = SnapshotVolumeRequest{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[15]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1178,7 +1059,7 @@ func (x *SnapshotVolumeRequest) String() string {
 func (*SnapshotVolumeRequest) ProtoMessage() {}
 
 func (x *SnapshotVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[15]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1191,7 +1072,7 @@ func (x *SnapshotVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotVolumeRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{15}
+	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SnapshotVolumeRequest) GetNamespace() string {
@@ -1249,7 +1130,7 @@ type SnapshotVolumeResponse struct {
 
 func (x *SnapshotVolumeResponse) Reset() {
 	*x = SnapshotVolumeResponse{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[16]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1261,7 +1142,7 @@ func (x *SnapshotVolumeResponse) String() string {
 func (*SnapshotVolumeResponse) ProtoMessage() {}
 
 func (x *SnapshotVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[16]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1274,7 +1155,7 @@ func (x *SnapshotVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotVolumeResponse.ProtoReflect.Descriptor instead.
 func (*SnapshotVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{16}
+	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SnapshotVolumeResponse) GetProgress() *Progress {
@@ -1314,7 +1195,7 @@ type MoveVolumeRequest struct {
 
 func (x *MoveVolumeRequest) Reset() {
 	*x = MoveVolumeRequest{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[17]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1326,7 +1207,7 @@ func (x *MoveVolumeRequest) String() string {
 func (*MoveVolumeRequest) ProtoMessage() {}
 
 func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[17]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1339,7 +1220,7 @@ func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*MoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{17}
+	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *MoveVolumeRequest) GetNamespace() string {
@@ -1404,7 +1285,7 @@ type MoveVolumeResponse struct {
 
 func (x *MoveVolumeResponse) Reset() {
 	*x = MoveVolumeResponse{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[18]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1416,7 +1297,7 @@ func (x *MoveVolumeResponse) String() string {
 func (*MoveVolumeResponse) ProtoMessage() {}
 
 func (x *MoveVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[18]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1429,7 +1310,7 @@ func (x *MoveVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeResponse.ProtoReflect.Descriptor instead.
 func (*MoveVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{18}
+	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *MoveVolumeResponse) GetProgress() *Progress {
@@ -1459,7 +1340,7 @@ type MovingClaim struct {
 
 func (x *MovingClaim) Reset() {
 	*x = MovingClaim{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[19]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1471,7 +1352,7 @@ func (x *MovingClaim) String() string {
 func (*MovingClaim) ProtoMessage() {}
 
 func (x *MovingClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[19]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1484,7 +1365,7 @@ func (x *MovingClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MovingClaim.ProtoReflect.Descriptor instead.
 func (*MovingClaim) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{19}
+	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *MovingClaim) GetClaim() string {
@@ -1526,7 +1407,7 @@ type ReplicateVolumeRequest struct {
 
 func (x *ReplicateVolumeRequest) Reset() {
 	*x = ReplicateVolumeRequest{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[20]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1538,7 +1419,7 @@ func (x *ReplicateVolumeRequest) String() string {
 func (*ReplicateVolumeRequest) ProtoMessage() {}
 
 func (x *ReplicateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[20]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1551,7 +1432,7 @@ func (x *ReplicateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ReplicateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{20}
+	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReplicateVolumeRequest) GetNamespace() string {
@@ -1623,7 +1504,7 @@ type ReplicateVolumeResponse struct {
 
 func (x *ReplicateVolumeResponse) Reset() {
 	*x = ReplicateVolumeResponse{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[21]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1635,7 +1516,7 @@ func (x *ReplicateVolumeResponse) String() string {
 func (*ReplicateVolumeResponse) ProtoMessage() {}
 
 func (x *ReplicateVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[21]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1648,7 +1529,7 @@ func (x *ReplicateVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicateVolumeResponse.ProtoReflect.Descriptor instead.
 func (*ReplicateVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{21}
+	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReplicateVolumeResponse) GetProgress() *Progress {
@@ -1690,7 +1571,7 @@ type PromoteVolumeRequest struct {
 
 func (x *PromoteVolumeRequest) Reset() {
 	*x = PromoteVolumeRequest{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[22]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1702,7 +1583,7 @@ func (x *PromoteVolumeRequest) String() string {
 func (*PromoteVolumeRequest) ProtoMessage() {}
 
 func (x *PromoteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[22]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1715,7 +1596,7 @@ func (x *PromoteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*PromoteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{22}
+	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PromoteVolumeRequest) GetNamespace() string {
@@ -1785,7 +1666,7 @@ type PromoteVolumeResponse struct {
 
 func (x *PromoteVolumeResponse) Reset() {
 	*x = PromoteVolumeResponse{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[23]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1797,7 +1678,7 @@ func (x *PromoteVolumeResponse) String() string {
 func (*PromoteVolumeResponse) ProtoMessage() {}
 
 func (x *PromoteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[23]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1810,7 +1691,7 @@ func (x *PromoteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*PromoteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{23}
+	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PromoteVolumeResponse) GetProgress() *Progress {
@@ -1839,7 +1720,7 @@ type PurgeVolumesRequest struct {
 
 func (x *PurgeVolumesRequest) Reset() {
 	*x = PurgeVolumesRequest{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[24]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1851,7 +1732,7 @@ func (x *PurgeVolumesRequest) String() string {
 func (*PurgeVolumesRequest) ProtoMessage() {}
 
 func (x *PurgeVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[24]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1864,7 +1745,7 @@ func (x *PurgeVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeVolumesRequest.ProtoReflect.Descriptor instead.
 func (*PurgeVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{24}
+	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PurgeVolumesRequest) GetNamespace() string {
@@ -1912,7 +1793,7 @@ type PurgeVolumesResponse struct {
 
 func (x *PurgeVolumesResponse) Reset() {
 	*x = PurgeVolumesResponse{}
-	mi := &file_wherry_v1_volumes_proto_msgTypes[25]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1924,7 +1805,7 @@ func (x *PurgeVolumesResponse) String() string {
 func (*PurgeVolumesResponse) ProtoMessage() {}
 
 func (x *PurgeVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_volumes_proto_msgTypes[25]
+	mi := &file_wherry_v1_volumes_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1937,7 +1818,7 @@ func (x *PurgeVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeVolumesResponse.ProtoReflect.Descriptor instead.
 func (*PurgeVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{25}
+	return file_wherry_v1_volumes_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PurgeVolumesResponse) GetEntry() isPurgeVolumesResponse_Entry {
@@ -2035,7 +1916,7 @@ const file_wherry_v1_volumes_proto_rawDesc = "" +
 	"\x1aListDeletedVolumesResponse\x122\n" +
 	"\x06volume\x18\x01 \x01(\v2\x18.wherry.v1.DeletedVolumeH\x00R\x06volume\x125\n" +
 	"\bunlisted\x18\x02 \x01(\v2\x17.wherry.v1.UnlistedNodeH\x00R\bunlistedB\a\n" +
-	"\x05entry\"\x85\x02\n" +
+	"\x05entry\"\xe4\x01\n" +
 	"\rDeletedVolume\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x16\n" +
@@ -2044,18 +1925,10 @@ const file_wherry_v1_volumes_proto_rawDesc = "" +
 	"\bcapacity\x18\x05 \x01(\tR\bcapacity\x12;\n" +
 	"\vexpire_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12\x1a\n" +
-	"\breleased\x18\a \x01(\bR\breleased\x12\x1f\n" +
-	"\vvolume_json\x18\b \x01(\tR\n" +
-	"volumeJson\"8\n" +
+	"\breleased\x18\a \x01(\bR\breleased\"8\n" +
 	"\fUnlistedNode\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
-	"\x05error\x18\x02 \x01(\tR\x05error\"B\n" +
-	"\x14InspectVolumeRequest\x12\x16\n" +
-	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\tR\x04node\"E\n" +
-	"\x15InspectVolumeResponse\x12\x18\n" +
-	"\apresent\x18\x01 \x01(\bR\apresent\x12\x12\n" +
-	"\x04busy\x18\x02 \x01(\bR\x04busy\"\xe7\x01\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\"\xe7\x01\n" +
 	"\x13ImportVolumeRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x1a\n" +
@@ -2145,11 +2018,10 @@ const file_wherry_v1_volumes_proto_rawDesc = "" +
 	"\aremoved\x18\x01 \x01(\v2\x18.wherry.v1.DeletedVolumeH\x00R\aremoved\x128\n" +
 	"\tdiscarded\x18\x02 \x01(\v2\x18.wherry.v1.DeletedVolumeH\x00R\tdiscarded\x125\n" +
 	"\bunlisted\x18\x03 \x01(\v2\x17.wherry.v1.UnlistedNodeH\x00R\bunlistedB\a\n" +
-	"\x05entry2\xf7\x06\n" +
+	"\x05entry2\x9e\x06\n" +
 	"\aVolumes\x12S\n" +
 	"\vListVolumes\x12\x1d.wherry.v1.ListVolumesRequest\x1a\x1e.wherry.v1.ListVolumesResponse\"\x03\x90\x02\x010\x01\x12h\n" +
-	"\x12ListDeletedVolumes\x12$.wherry.v1.ListDeletedVolumesRequest\x1a%.wherry.v1.ListDeletedVolumesResponse\"\x03\x90\x02\x010\x01\x12W\n" +
-	"\rInspectVolume\x12\x1f.wherry.v1.InspectVolumeRequest\x1a .wherry.v1.InspectVolumeResponse\"\x03\x90\x02\x01\x12Q\n" +
+	"\x12ListDeletedVolumes\x12$.wherry.v1.ListDeletedVolumesRequest\x1a%.wherry.v1.ListDeletedVolumesResponse\"\x03\x90\x02\x010\x01\x12Q\n" +
 	"\fImportVolume\x12\x1e.wherry.v1.ImportVolumeRequest\x1a\x1f.wherry.v1.ImportVolumeResponse(\x01\x12V\n" +
 	"\fExportVolume\x12\x1e.wherry.v1.ExportVolumeRequest\x1a\x1f.wherry.v1.ExportVolumeResponse\"\x03\x90\x02\x010\x01\x12W\n" +
 	"\x0eSnapshotVolume\x12 .wherry.v1.SnapshotVolumeRequest\x1a!.wherry.v1.SnapshotVolumeResponse0\x01\x12K\n" +
@@ -2172,7 +2044,7 @@ func file_wherry_v1_volumes_proto_rawDescGZIP() []byte {
 	return file_wherry_v1_volumes_proto_rawDescData
 }
 
-var file_wherry_v1_volumes_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_wherry_v1_volumes_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_wherry_v1_volumes_proto_goTypes = []any{
 	(*ListVolumesRequest)(nil),         // 0: wherry.v1.ListVolumesRequest
 	(*ListVolumesResponse)(nil),        // 1: wherry.v1.ListVolumesResponse
@@ -2182,65 +2054,61 @@ var file_wherry_v1_volumes_proto_goTypes = []any{
 	(*ListDeletedVolumesResponse)(nil), // 5: wherry.v1.ListDeletedVolumesResponse
 	(*DeletedVolume)(nil),              // 6: wherry.v1.DeletedVolume
 	(*UnlistedNode)(nil),               // 7: wherry.v1.UnlistedNode
-	(*InspectVolumeRequest)(nil),       // 8: wherry.v1.InspectVolumeRequest
-	(*InspectVolumeResponse)(nil),      // 9: wherry.v1.InspectVolumeResponse
-	(*ImportVolumeRequest)(nil),        // 10: wherry.v1.ImportVolumeRequest
-	(*ImportVolumeResponse)(nil),       // 11: wherry.v1.ImportVolumeResponse
-	(*ExportVolumeRequest)(nil),        // 12: wherry.v1.ExportVolumeRequest
-	(*ExportVolumeResponse)(nil),       // 13: wherry.v1.ExportVolumeResponse
-	(*Progress)(nil),                   // 14: wherry.v1.Progress
-	(*SnapshotVolumeRequest)(nil),      // 15: wherry.v1.SnapshotVolumeRequest
-	(*SnapshotVolumeResponse)(nil),     // 16: wherry.v1.SnapshotVolumeResponse
-	(*MoveVolumeRequest)(nil),          // 17: wherry.v1.MoveVolumeRequest
-	(*MoveVolumeResponse)(nil),         // 18: wherry.v1.MoveVolumeResponse
-	(*MovingClaim)(nil),                // 19: wherry.v1.MovingClaim
-	(*ReplicateVolumeRequest)(nil),     // 20: wherry.v1.ReplicateVolumeRequest
-	(*ReplicateVolumeResponse)(nil),    // 21: wherry.v1.ReplicateVolumeResponse
-	(*PromoteVolumeRequest)(nil),       // 22: wherry.v1.PromoteVolumeRequest
-	(*PromoteVolumeResponse)(nil),      // 23: wherry.v1.PromoteVolumeResponse
-	(*PurgeVolumesRequest)(nil),        // 24: wherry.v1.PurgeVolumesRequest
-	(*PurgeVolumesResponse)(nil),       // 25: wherry.v1.PurgeVolumesResponse
-	(*timestamppb.Timestamp)(nil),      // 26: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),        // 27: google.protobuf.Duration
+	(*ImportVolumeRequest)(nil),        // 8: wherry.v1.ImportVolumeRequest
+	(*ImportVolumeResponse)(nil),       // 9: wherry.v1.ImportVolumeResponse
+	(*ExportVolumeRequest)(nil),        // 10: wherry.v1.ExportVolumeRequest
+	(*ExportVolumeResponse)(nil),       // 11: wherry.v1.ExportVolumeResponse
+	(*Progress)(nil),                   // 12: wherry.v1.Progress
+	(*SnapshotVolumeRequest)(nil),      // 13: wherry.v1.SnapshotVolumeRequest
+	(*SnapshotVolumeResponse)(nil),     // 14: wherry.v1.SnapshotVolumeResponse
+	(*MoveVolumeRequest)(nil),          // 15: wherry.v1.MoveVolumeRequest
+	(*MoveVolumeResponse)(nil),         // 16: wherry.v1.MoveVolumeResponse
+	(*MovingClaim)(nil),                // 17: wherry.v1.MovingClaim
+	(*ReplicateVolumeRequest)(nil),     // 18: wherry.v1.ReplicateVolumeRequest
+	(*ReplicateVolumeResponse)(nil),    // 19: wherry.v1.ReplicateVolumeResponse
+	(*PromoteVolumeRequest)(nil),       // 20: wherry.v1.PromoteVolumeRequest
+	(*PromoteVolumeResponse)(nil),      // 21: wherry.v1.PromoteVolumeResponse
+	(*PurgeVolumesRequest)(nil),        // 22: wherry.v1.PurgeVolumesRequest
+	(*PurgeVolumesResponse)(nil),       // 23: wherry.v1.PurgeVolumesResponse
+	(*timestamppb.Timestamp)(nil),      // 24: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),        // 25: google.protobuf.Duration
 }
 var file_wherry_v1_volumes_proto_depIdxs = []int32{
 	2,  // 0: wherry.v1.ListVolumesResponse.volume:type_name -> wherry.v1.ClaimVolume
 	3,  // 1: wherry.v1.ListVolumesResponse.snapshot:type_name -> wherry.v1.ClaimSnapshot
-	26, // 2: wherry.v1.ClaimSnapshot.create_time:type_name -> google.protobuf.Timestamp
+	24, // 2: wherry.v1.ClaimSnapshot.create_time:type_name -> google.protobuf.Timestamp
 	6,  // 3: wherry.v1.ListDeletedVolumesResponse.volume:type_name -> wherry.v1.DeletedVolume
 	7,  // 4: wherry.v1.ListDeletedVolumesResponse.unlisted:type_name -> wherry.v1.UnlistedNode
-	26, // 5: wherry.v1.DeletedVolume.expire_time:type_name -> google.protobuf.Timestamp
-	27, // 6: wherry.v1.ExportVolumeRequest.max_pause:type_name -> google.protobuf.Duration
-	14, // 7: wherry.v1.SnapshotVolumeResponse.progress:type_name -> wherry.v1.Progress
-	14, // 8: wherry.v1.MoveVolumeResponse.progress:type_name -> wherry.v1.Progress
-	19, // 9: wherry.v1.MoveVolumeResponse.claims:type_name -> wherry.v1.MovingClaim
-	14, // 10: wherry.v1.ReplicateVolumeResponse.progress:type_name -> wherry.v1.Progress
-	14, // 11: wherry.v1.PromoteVolumeResponse.progress:type_name -> wherry.v1.Progress
+	24, // 5: wherry.v1.DeletedVolume.expire_time:type_name -> google.protobuf.Timestamp
+	25, // 6: wherry.v1.ExportVolumeRequest.max_pause:type_name -> google.protobuf.Duration
+	12, // 7: wherry.v1.SnapshotVolumeResponse.progress:type_name -> wherry.v1.Progress
+	12, // 8: wherry.v1.MoveVolumeResponse.progress:type_name -> wherry.v1.Progress
+	17, // 9: wherry.v1.MoveVolumeResponse.claims:type_name -> wherry.v1.MovingClaim
+	12, // 10: wherry.v1.ReplicateVolumeResponse.progress:type_name -> wherry.v1.Progress
+	12, // 11: wherry.v1.PromoteVolumeResponse.progress:type_name -> wherry.v1.Progress
 	6,  // 12: wherry.v1.PurgeVolumesResponse.removed:type_name -> wherry.v1.DeletedVolume
 	6,  // 13: wherry.v1.PurgeVolumesResponse.discarded:type_name -> wherry.v1.DeletedVolume
 	7,  // 14: wherry.v1.PurgeVolumesResponse.unlisted:type_name -> wherry.v1.UnlistedNode
 	0,  // 15: wherry.v1.Volumes.ListVolumes:input_type -> wherry.v1.ListVolumesRequest
 	4,  // 16: wherry.v1.Volumes.ListDeletedVolumes:input_type -> wherry.v1.ListDeletedVolumesRequest
-	8,  // 17: wherry.v1.Volumes.InspectVolume:input_type -> wherry.v1.InspectVolumeRequest
-	10, // 18: wherry.v1.Volumes.ImportVolume:input_type -> wherry.v1.ImportVolumeRequest
-	12, // 19: wherry.v1.Volumes.ExportVolume:input_type -> wherry.v1.ExportVolumeRequest
-	15, // 20: wherry.v1.Volumes.SnapshotVolume:input_type -> wherry.v1.SnapshotVolumeRequest
-	17, // 21: wherry.v1.Volumes.MoveVolume:input_type -> wherry.v1.MoveVolumeRequest
-	20, // 22: wherry.v1.Volumes.ReplicateVolume:input_type -> wherry.v1.ReplicateVolumeRequest
-	22, // 23: wherry.v1.Volumes.PromoteVolume:input_type -> wherry.v1.PromoteVolumeRequest
-	24, // 24: wherry.v1.Volumes.PurgeVolumes:input_type -> wherry.v1.PurgeVolumesRequest
-	1,  // 25: wherry.v1.Volumes.ListVolumes:output_type -> wherry.v1.ListVolumesResponse
-	5,  // 26: wherry.v1.Volumes.ListDeletedVolumes:output_type -> wherry.v1.ListDeletedVolumesResponse
-	9,  // 27: wherry.v1.Volumes.InspectVolume:output_type -> wherry.v1.InspectVolumeResponse
-	11, // 28: wherry.v1.Volumes.ImportVolume:output_type -> wherry.v1.ImportVolumeResponse
-	13, // 29: wherry.v1.Volumes.ExportVolume:output_type -> wherry.v1.ExportVolumeResponse
-	16, // 30: wherry.v1.Volumes.SnapshotVolume:output_type -> wherry.v1.SnapshotVolumeResponse
-	18, // 31: wherry.v1.Volumes.MoveVolume:output_type -> wherry.v1.MoveVolumeResponse
-	21, // 32: wherry.v1.Volumes.ReplicateVolume:output_type -> wherry.v1.ReplicateVolumeResponse
-	23, // 33: wherry.v1.Volumes.PromoteVolume:output_type -> wherry.v1.PromoteVolumeResponse
-	25, // 34: wherry.v1.Volumes.PurgeVolumes:output_type -> wherry.v1.PurgeVolumesResponse
-	25, // [25:35] is the sub-list for method output_type
-	15, // [15:25] is the sub-list for method input_type
+	8,  // 17: wherry.v1.Volumes.ImportVolume:input_type -> wherry.v1.ImportVolumeRequest
+	10, // 18: wherry.v1.Volumes.ExportVolume:input_type -> wherry.v1.ExportVolumeRequest
+	13, // 19: wherry.v1.Volumes.SnapshotVolume:input_type -> wherry.v1.SnapshotVolumeRequest
+	15, // 20: wherry.v1.Volumes.MoveVolume:input_type -> wherry.v1.MoveVolumeRequest
+	18, // 21: wherry.v1.Volumes.ReplicateVolume:input_type -> wherry.v1.ReplicateVolumeRequest
+	20, // 22: wherry.v1.Volumes.PromoteVolume:input_type -> wherry.v1.PromoteVolumeRequest
+	22, // 23: wherry.v1.Volumes.PurgeVolumes:input_type -> wherry.v1.PurgeVolumesRequest
+	1,  // 24: wherry.v1.Volumes.ListVolumes:output_type -> wherry.v1.ListVolumesResponse
+	5,  // 25: wherry.v1.Volumes.ListDeletedVolumes:output_type -> wherry.v1.ListDeletedVolumesResponse
+	9,  // 26: wherry.v1.Volumes.ImportVolume:output_type -> wherry.v1.ImportVolumeResponse
+	11, // 27: wherry.v1.Volumes.ExportVolume:output_type -> wherry.v1.ExportVolumeResponse
+	14, // 28: wherry.v1.Volumes.SnapshotVolume:output_type -> wherry.v1.SnapshotVolumeResponse
+	16, // 29: wherry.v1.Volumes.MoveVolume:output_type -> wherry.v1.MoveVolumeResponse
+	19, // 30: wherry.v1.Volumes.ReplicateVolume:output_type -> wherry.v1.ReplicateVolumeResponse
+	21, // 31: wherry.v1.Volumes.PromoteVolume:output_type -> wherry.v1.PromoteVolumeResponse
+	23, // 32: wherry.v1.Volumes.PurgeVolumes:output_type -> wherry.v1.PurgeVolumesResponse
+	24, // [24:33] is the sub-list for method output_type
+	15, // [15:24] is the sub-list for method input_type
 	15, // [15:15] is the sub-list for extension type_name
 	15, // [15:15] is the sub-list for extension extendee
 	0,  // [0:15] is the sub-list for field type_name
@@ -2260,7 +2128,7 @@ func file_wherry_v1_volumes_proto_init() {
 		(*ListDeletedVolumesResponse_Volume)(nil),
 		(*ListDeletedVolumesResponse_Unlisted)(nil),
 	}
-	file_wherry_v1_volumes_proto_msgTypes[25].OneofWrappers = []any{
+	file_wherry_v1_volumes_proto_msgTypes[23].OneofWrappers = []any{
 		(*PurgeVolumesResponse_Removed)(nil),
 		(*PurgeVolumesResponse_Discarded)(nil),
 		(*PurgeVolumesResponse_Unlisted)(nil),
@@ -2271,7 +2139,7 @@ func file_wherry_v1_volumes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_volumes_proto_rawDesc), len(file_wherry_v1_volumes_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   26,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -21,7 +21,6 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Volumes_ListVolumes_FullMethodName        = "/wherry.v1.Volumes/ListVolumes"
 	Volumes_ListDeletedVolumes_FullMethodName = "/wherry.v1.Volumes/ListDeletedVolumes"
-	Volumes_InspectVolume_FullMethodName      = "/wherry.v1.Volumes/InspectVolume"
 	Volumes_ImportVolume_FullMethodName       = "/wherry.v1.Volumes/ImportVolume"
 	Volumes_ExportVolume_FullMethodName       = "/wherry.v1.Volumes/ExportVolume"
 	Volumes_SnapshotVolume_FullMethodName     = "/wherry.v1.Volumes/SnapshotVolume"
@@ -49,8 +48,6 @@ type VolumesClient interface {
 	ListVolumes(ctx context.Context, in *ListVolumesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListVolumesResponse], error)
 	// ListDeletedVolumes returns the data that no claim names: in the trash, or retained.
 	ListDeletedVolumes(ctx context.Context, in *ListDeletedVolumesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListDeletedVolumesResponse], error)
-	// InspectVolume asks a volume's node whether it has the data.
-	InspectVolume(ctx context.Context, in *InspectVolumeRequest, opts ...grpc.CallOption) (*InspectVolumeResponse, error)
 	// ImportVolume gives a claim the files of a tar archive, and moves its former data to
 	// the trash. The import fails, and the claim keeps its data, if the call ends before
 	// the archive does, or if no message arrives for a minute.
@@ -116,16 +113,6 @@ func (c *volumesClient) ListDeletedVolumes(ctx context.Context, in *ListDeletedV
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Volumes_ListDeletedVolumesClient = grpc.ServerStreamingClient[ListDeletedVolumesResponse]
-
-func (c *volumesClient) InspectVolume(ctx context.Context, in *InspectVolumeRequest, opts ...grpc.CallOption) (*InspectVolumeResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(InspectVolumeResponse)
-	err := c.cc.Invoke(ctx, Volumes_InspectVolume_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
 
 func (c *volumesClient) ImportVolume(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ImportVolumeRequest, ImportVolumeResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -272,8 +259,6 @@ type VolumesServer interface {
 	ListVolumes(*ListVolumesRequest, grpc.ServerStreamingServer[ListVolumesResponse]) error
 	// ListDeletedVolumes returns the data that no claim names: in the trash, or retained.
 	ListDeletedVolumes(*ListDeletedVolumesRequest, grpc.ServerStreamingServer[ListDeletedVolumesResponse]) error
-	// InspectVolume asks a volume's node whether it has the data.
-	InspectVolume(context.Context, *InspectVolumeRequest) (*InspectVolumeResponse, error)
 	// ImportVolume gives a claim the files of a tar archive, and moves its former data to
 	// the trash. The import fails, and the claim keeps its data, if the call ends before
 	// the archive does, or if no message arrives for a minute.
@@ -307,9 +292,6 @@ func (UnimplementedVolumesServer) ListVolumes(*ListVolumesRequest, grpc.ServerSt
 }
 func (UnimplementedVolumesServer) ListDeletedVolumes(*ListDeletedVolumesRequest, grpc.ServerStreamingServer[ListDeletedVolumesResponse]) error {
 	return status.Error(codes.Unimplemented, "method ListDeletedVolumes not implemented")
-}
-func (UnimplementedVolumesServer) InspectVolume(context.Context, *InspectVolumeRequest) (*InspectVolumeResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method InspectVolume not implemented")
 }
 func (UnimplementedVolumesServer) ImportVolume(grpc.ClientStreamingServer[ImportVolumeRequest, ImportVolumeResponse]) error {
 	return status.Error(codes.Unimplemented, "method ImportVolume not implemented")
@@ -374,24 +356,6 @@ func _Volumes_ListDeletedVolumes_Handler(srv interface{}, stream grpc.ServerStre
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Volumes_ListDeletedVolumesServer = grpc.ServerStreamingServer[ListDeletedVolumesResponse]
-
-func _Volumes_InspectVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(InspectVolumeRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(VolumesServer).InspectVolume(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Volumes_InspectVolume_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(VolumesServer).InspectVolume(ctx, req.(*InspectVolumeRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
 
 func _Volumes_ImportVolume_Handler(srv interface{}, stream grpc.ServerStream) error {
 	return srv.(VolumesServer).ImportVolume(&grpc.GenericServerStream[ImportVolumeRequest, ImportVolumeResponse]{ServerStream: stream})
@@ -472,12 +436,7 @@ type Volumes_PurgeVolumesServer = grpc.ServerStreamingServer[PurgeVolumesRespons
 var Volumes_ServiceDesc = grpc.ServiceDesc{
 	ServiceName: "wherry.v1.Volumes",
 	HandlerType: (*VolumesServer)(nil),
-	Methods: []grpc.MethodDesc{
-		{
-			MethodName: "InspectVolume",
-			Handler:    _Volumes_InspectVolume_Handler,
-		},
-	},
+	Methods:     []grpc.MethodDesc{},
 	Streams: []grpc.StreamDesc{
 		{
 			StreamName:    "ListVolumes",

@@ -10,8 +10,10 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/backupscheduler"
 	"github.com/wherry-project/wherry/internal/cluster/history"
 	"github.com/wherry-project/wherry/internal/cluster/membercmd"
+	"github.com/wherry-project/wherry/internal/cluster/restorer"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
 // newBackupScheduler connects the scheduled backups to the other parts.
@@ -32,5 +34,24 @@ func (d *controld) newBackupScheduler() *backupscheduler.Scheduler {
 
 // newHistory connects the catalog of restore points to the other parts.
 func (d *controld) newHistory() *history.Server {
-	return &history.Server{Store: d.raft, Nodes: d.nodes, Identify: d.users.Call, Authorize: d.api.Authorize}
+	return &history.Server{
+		Store:      d.raft,
+		Nodes:      d.nodes,
+		Repository: d.backups,
+		As:         func(u api.User) transfers.Objects { return d.api.As(u) },
+		Identify:   d.users.Call,
+		Authorize:  d.api.Authorize,
+	}
+}
+
+// runRestores carries out the stored restores, on the leader.
+func (d *controld) runRestores(ctx context.Context) error {
+	r := &restorer.Restorer{
+		Store:      d.raft,
+		API:        d.api,
+		Repository: d.backups,
+		Self:       api.User{Name: "system:apiserver", Groups: []string{pki.MastersGroup}},
+		Rewound:    cluster.Rewound,
+	}
+	return r.Controller().Run(ctx, d.raft, d.log)
 }

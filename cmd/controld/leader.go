@@ -30,7 +30,7 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 	backups.Grace = daemon.Grace + restore.DrillStopTimeout
 	messages := daemon.Ready("alerts", d.status.Alerts().Run)
 	messages.Grace = daemon.Grace + alerts.StopTimeout
-	parts = append(parts, messages, backups)
+	parts = append(parts, messages, backups, daemon.Ready("restores", d.runRestores))
 	parts = append(parts, d.imageUpdates()...)
 	return append(parts, controllers.All(controllers.Config{
 		Source: d.raft, API: d.api, LastSeen: d.nodes.LastSeen, Nodes: d.nodes, Metrics: d.aggregated,

@@ -3126,6 +3126,104 @@ func (*PurgeVolumeResponse) Descriptor() ([]byte, []int) {
 	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
+type MeasureVolumeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MeasureVolumeRequest) Reset() {
+	*x = MeasureVolumeRequest{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MeasureVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MeasureVolumeRequest) ProtoMessage() {}
+
+func (x *MeasureVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MeasureVolumeRequest.ProtoReflect.Descriptor instead.
+func (*MeasureVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *MeasureVolumeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type MeasureVolumeResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The space that the present data would take in the trash. It is 0 while data are arriving.
+	DataBytes int64 `protobuf:"varint,1,opt,name=data_bytes,json=dataBytes,proto3" json:"data_bytes,omitempty"`
+	// The space that the files of an unfinished restore or import take so far.
+	ArrivedBytes  int64 `protobuf:"varint,2,opt,name=arrived_bytes,json=arrivedBytes,proto3" json:"arrived_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MeasureVolumeResponse) Reset() {
+	*x = MeasureVolumeResponse{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[62]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MeasureVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MeasureVolumeResponse) ProtoMessage() {}
+
+func (x *MeasureVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[62]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MeasureVolumeResponse.ProtoReflect.Descriptor instead.
+func (*MeasureVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{62}
+}
+
+func (x *MeasureVolumeResponse) GetDataBytes() int64 {
+	if x != nil {
+		return x.DataBytes
+	}
+	return 0
+}
+
+func (x *MeasureVolumeResponse) GetArrivedBytes() int64 {
+	if x != nil {
+		return x.ArrivedBytes
+	}
+	return 0
+}
+
 type ImportFilesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Only in the first message: the volume, the UID of its claim if that exists, and the ID
@@ -3140,7 +3238,7 @@ type ImportFilesRequest struct {
 
 func (x *ImportFilesRequest) Reset() {
 	*x = ImportFilesRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[61]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3152,7 +3250,7 @@ func (x *ImportFilesRequest) String() string {
 func (*ImportFilesRequest) ProtoMessage() {}
 
 func (x *ImportFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[61]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3165,7 +3263,7 @@ func (x *ImportFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportFilesRequest.ProtoReflect.Descriptor instead.
 func (*ImportFilesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ImportFilesRequest) GetName() string {
@@ -3204,7 +3302,7 @@ type ImportFilesResponse struct {
 
 func (x *ImportFilesResponse) Reset() {
 	*x = ImportFilesResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[62]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3216,7 +3314,7 @@ func (x *ImportFilesResponse) String() string {
 func (*ImportFilesResponse) ProtoMessage() {}
 
 func (x *ImportFilesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[62]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3229,7 +3327,7 @@ func (x *ImportFilesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportFilesResponse.ProtoReflect.Descriptor instead.
 func (*ImportFilesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 type ExportFilesRequest struct {
@@ -3245,7 +3343,7 @@ type ExportFilesRequest struct {
 
 func (x *ExportFilesRequest) Reset() {
 	*x = ExportFilesRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[63]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3257,7 +3355,7 @@ func (x *ExportFilesRequest) String() string {
 func (*ExportFilesRequest) ProtoMessage() {}
 
 func (x *ExportFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[63]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3270,7 +3368,7 @@ func (x *ExportFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportFilesRequest.ProtoReflect.Descriptor instead.
 func (*ExportFilesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ExportFilesRequest) GetName() string {
@@ -3303,7 +3401,7 @@ type ExportFilesResponse struct {
 
 func (x *ExportFilesResponse) Reset() {
 	*x = ExportFilesResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[64]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3315,7 +3413,7 @@ func (x *ExportFilesResponse) String() string {
 func (*ExportFilesResponse) ProtoMessage() {}
 
 func (x *ExportFilesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[64]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3328,7 +3426,7 @@ func (x *ExportFilesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportFilesResponse.ProtoReflect.Descriptor instead.
 func (*ExportFilesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ExportFilesResponse) GetData() []byte {
@@ -3361,7 +3459,7 @@ type NodeSnapshot struct {
 
 func (x *NodeSnapshot) Reset() {
 	*x = NodeSnapshot{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[65]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3373,7 +3471,7 @@ func (x *NodeSnapshot) String() string {
 func (*NodeSnapshot) ProtoMessage() {}
 
 func (x *NodeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[65]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3386,7 +3484,7 @@ func (x *NodeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSnapshot.ProtoReflect.Descriptor instead.
 func (*NodeSnapshot) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *NodeSnapshot) GetHandle() string {
@@ -3460,7 +3558,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[66]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3472,7 +3570,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[66]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3485,7 +3583,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 // ListCopiesResponse describes one copy.
@@ -3508,7 +3606,7 @@ type ListCopiesResponse struct {
 
 func (x *ListCopiesResponse) Reset() {
 	*x = ListCopiesResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[67]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3520,7 +3618,7 @@ func (x *ListCopiesResponse) String() string {
 func (*ListCopiesResponse) ProtoMessage() {}
 
 func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[67]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3533,7 +3631,7 @@ func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListCopiesResponse) GetForm() string {
@@ -3601,7 +3699,7 @@ type TakeSnapshotRequest struct {
 
 func (x *TakeSnapshotRequest) Reset() {
 	*x = TakeSnapshotRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[68]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3613,7 +3711,7 @@ func (x *TakeSnapshotRequest) String() string {
 func (*TakeSnapshotRequest) ProtoMessage() {}
 
 func (x *TakeSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[68]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3626,7 +3724,7 @@ func (x *TakeSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *TakeSnapshotRequest) GetHandle() string {
@@ -3666,7 +3764,7 @@ type TakeSnapshotResponse struct {
 
 func (x *TakeSnapshotResponse) Reset() {
 	*x = TakeSnapshotResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[69]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3678,7 +3776,7 @@ func (x *TakeSnapshotResponse) String() string {
 func (*TakeSnapshotResponse) ProtoMessage() {}
 
 func (x *TakeSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[69]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3691,7 +3789,7 @@ func (x *TakeSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *TakeSnapshotResponse) GetSnapshot() *NodeSnapshot {
@@ -3710,7 +3808,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[70]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3722,7 +3820,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[70]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3735,7 +3833,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DeleteSnapshotRequest) GetHandle() string {
@@ -3753,7 +3851,7 @@ type DeleteSnapshotResponse struct {
 
 func (x *DeleteSnapshotResponse) Reset() {
 	*x = DeleteSnapshotResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[71]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3765,7 +3863,7 @@ func (x *DeleteSnapshotResponse) String() string {
 func (*DeleteSnapshotResponse) ProtoMessage() {}
 
 func (x *DeleteSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[71]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3778,7 +3876,7 @@ func (x *DeleteSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 type ListSnapshotsRequest struct {
@@ -3789,7 +3887,7 @@ type ListSnapshotsRequest struct {
 
 func (x *ListSnapshotsRequest) Reset() {
 	*x = ListSnapshotsRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[72]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3801,7 +3899,7 @@ func (x *ListSnapshotsRequest) String() string {
 func (*ListSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[72]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3814,7 +3912,7 @@ func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 type ListSnapshotsResponse struct {
@@ -3826,7 +3924,7 @@ type ListSnapshotsResponse struct {
 
 func (x *ListSnapshotsResponse) Reset() {
 	*x = ListSnapshotsResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[73]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3838,7 +3936,7 @@ func (x *ListSnapshotsResponse) String() string {
 func (*ListSnapshotsResponse) ProtoMessage() {}
 
 func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[73]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3851,7 +3949,7 @@ func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListSnapshotsResponse) GetSnapshot() *NodeSnapshot {
@@ -3875,7 +3973,7 @@ type RevertVolumeRequest struct {
 
 func (x *RevertVolumeRequest) Reset() {
 	*x = RevertVolumeRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[74]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3887,7 +3985,7 @@ func (x *RevertVolumeRequest) String() string {
 func (*RevertVolumeRequest) ProtoMessage() {}
 
 func (x *RevertVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[74]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3900,7 +3998,7 @@ func (x *RevertVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RevertVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RevertVolumeRequest) GetVolume() *anypb.Any {
@@ -3932,7 +4030,7 @@ type RevertVolumeResponse struct {
 
 func (x *RevertVolumeResponse) Reset() {
 	*x = RevertVolumeResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[75]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3944,7 +4042,7 @@ func (x *RevertVolumeResponse) String() string {
 func (*RevertVolumeResponse) ProtoMessage() {}
 
 func (x *RevertVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[75]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3957,7 +4055,7 @@ func (x *RevertVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertVolumeResponse.ProtoReflect.Descriptor instead.
 func (*RevertVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 type RunBackupJobRequest struct {
@@ -3983,7 +4081,7 @@ type RunBackupJobRequest struct {
 
 func (x *RunBackupJobRequest) Reset() {
 	*x = RunBackupJobRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[76]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3995,7 +4093,7 @@ func (x *RunBackupJobRequest) String() string {
 func (*RunBackupJobRequest) ProtoMessage() {}
 
 func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[76]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4008,7 +4106,7 @@ func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobRequest.ProtoReflect.Descriptor instead.
 func (*RunBackupJobRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RunBackupJobRequest) GetId() string {
@@ -4089,7 +4187,7 @@ type BackupJobVolume struct {
 
 func (x *BackupJobVolume) Reset() {
 	*x = BackupJobVolume{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[77]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4101,7 +4199,7 @@ func (x *BackupJobVolume) String() string {
 func (*BackupJobVolume) ProtoMessage() {}
 
 func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[77]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4114,7 +4212,7 @@ func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobVolume.ProtoReflect.Descriptor instead.
 func (*BackupJobVolume) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *BackupJobVolume) GetVolume() *anypb.Any {
@@ -4162,7 +4260,7 @@ type RunBackupJobResponse struct {
 
 func (x *RunBackupJobResponse) Reset() {
 	*x = RunBackupJobResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[78]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4174,7 +4272,7 @@ func (x *RunBackupJobResponse) String() string {
 func (*RunBackupJobResponse) ProtoMessage() {}
 
 func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[78]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4187,7 +4285,7 @@ func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobResponse.ProtoReflect.Descriptor instead.
 func (*RunBackupJobResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *RunBackupJobResponse) GetResults() []*BackupJobResult {
@@ -4225,7 +4323,7 @@ type BackupJobResult struct {
 
 func (x *BackupJobResult) Reset() {
 	*x = BackupJobResult{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[79]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4237,7 +4335,7 @@ func (x *BackupJobResult) String() string {
 func (*BackupJobResult) ProtoMessage() {}
 
 func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[79]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4250,7 +4348,7 @@ func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobResult.ProtoReflect.Descriptor instead.
 func (*BackupJobResult) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *BackupJobResult) GetError() string {
@@ -4349,7 +4447,7 @@ type AccessRepositoryRequest struct {
 
 func (x *AccessRepositoryRequest) Reset() {
 	*x = AccessRepositoryRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[80]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4361,7 +4459,7 @@ func (x *AccessRepositoryRequest) String() string {
 func (*AccessRepositoryRequest) ProtoMessage() {}
 
 func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[80]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4374,7 +4472,7 @@ func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryRequest.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *AccessRepositoryRequest) GetTarget() string {
@@ -4435,7 +4533,7 @@ type AccessRepositoryResponse struct {
 
 func (x *AccessRepositoryResponse) Reset() {
 	*x = AccessRepositoryResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[81]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4447,7 +4545,7 @@ func (x *AccessRepositoryResponse) String() string {
 func (*AccessRepositoryResponse) ProtoMessage() {}
 
 func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[81]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4460,7 +4558,7 @@ func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryResponse.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *AccessRepositoryResponse) GetStatus() int32 {
@@ -4681,7 +4779,13 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\x16UndeleteVolumeResponse\"(\n" +
 	"\x12PurgeVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x15\n" +
-	"\x13PurgeVolumeResponse\"u\n" +
+	"\x13PurgeVolumeResponse\"*\n" +
+	"\x14MeasureVolumeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"[\n" +
+	"\x15MeasureVolumeResponse\x12\x1d\n" +
+	"\n" +
+	"data_bytes\x18\x01 \x01(\x03R\tdataBytes\x12#\n" +
+	"\rarrived_bytes\x18\x02 \x01(\x03R\farrivedBytes\"u\n" +
 	"\x12ImportFilesRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tclaim_uid\x18\x02 \x01(\tR\bclaimUid\x12\x1a\n" +
@@ -4785,7 +4889,7 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\fcontent_type\x18\x02 \x01(\tR\vcontentType\x12%\n" +
 	"\x0econtent_length\x18\x03 \x01(\tR\rcontentLength\x12#\n" +
 	"\rcontent_range\x18\x04 \x01(\tR\fcontentRange\x12\x12\n" +
-	"\x04data\x18\x05 \x01(\fR\x04data2\xc1\x1c\n" +
+	"\x04data\x18\x05 \x01(\fR\x04data2\xa7\x1d\n" +
 	"\x04Node\x12S\n" +
 	"\x04Logs\x12#.wherry.internal.v1.NodeLogsRequest\x1a$.wherry.internal.v1.NodeLogsResponse0\x01\x12l\n" +
 	"\rListEndedPods\x12,.wherry.internal.v1.NodeListEndedPodsRequest\x1a-.wherry.internal.v1.NodeListEndedPodsResponse\x12b\n" +
@@ -4818,7 +4922,8 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\rDiscardVolume\x12(.wherry.internal.v1.DiscardVolumeRequest\x1a).wherry.internal.v1.DiscardVolumeResponse\x12u\n" +
 	"\x12ListDeletedVolumes\x12-.wherry.internal.v1.ListDeletedVolumesRequest\x1a..wherry.internal.v1.ListDeletedVolumesResponse0\x01\x12g\n" +
 	"\x0eUndeleteVolume\x12).wherry.internal.v1.UndeleteVolumeRequest\x1a*.wherry.internal.v1.UndeleteVolumeResponse\x12^\n" +
-	"\vPurgeVolume\x12&.wherry.internal.v1.PurgeVolumeRequest\x1a'.wherry.internal.v1.PurgeVolumeResponse\x12`\n" +
+	"\vPurgeVolume\x12&.wherry.internal.v1.PurgeVolumeRequest\x1a'.wherry.internal.v1.PurgeVolumeResponse\x12d\n" +
+	"\rMeasureVolume\x12(.wherry.internal.v1.MeasureVolumeRequest\x1a).wherry.internal.v1.MeasureVolumeResponse\x12`\n" +
 	"\vImportFiles\x12&.wherry.internal.v1.ImportFilesRequest\x1a'.wherry.internal.v1.ImportFilesResponse(\x01\x12`\n" +
 	"\vExportFiles\x12&.wherry.internal.v1.ExportFilesRequest\x1a'.wherry.internal.v1.ExportFilesResponse0\x01\x12a\n" +
 	"\fTakeSnapshot\x12'.wherry.internal.v1.TakeSnapshotRequest\x1a(.wherry.internal.v1.TakeSnapshotResponse\x12g\n" +
@@ -4844,7 +4949,7 @@ func file_wherry_internal_v1_node_proto_rawDescGZIP() []byte {
 	return file_wherry_internal_v1_node_proto_rawDescData
 }
 
-var file_wherry_internal_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 82)
+var file_wherry_internal_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
 var file_wherry_internal_v1_node_proto_goTypes = []any{
 	(*NodeLogsRequest)(nil),                 // 0: wherry.internal.v1.NodeLogsRequest
 	(*NodeLogsResponse)(nil),                // 1: wherry.internal.v1.NodeLogsResponse
@@ -4907,80 +5012,82 @@ var file_wherry_internal_v1_node_proto_goTypes = []any{
 	(*UndeleteVolumeResponse)(nil),          // 58: wherry.internal.v1.UndeleteVolumeResponse
 	(*PurgeVolumeRequest)(nil),              // 59: wherry.internal.v1.PurgeVolumeRequest
 	(*PurgeVolumeResponse)(nil),             // 60: wherry.internal.v1.PurgeVolumeResponse
-	(*ImportFilesRequest)(nil),              // 61: wherry.internal.v1.ImportFilesRequest
-	(*ImportFilesResponse)(nil),             // 62: wherry.internal.v1.ImportFilesResponse
-	(*ExportFilesRequest)(nil),              // 63: wherry.internal.v1.ExportFilesRequest
-	(*ExportFilesResponse)(nil),             // 64: wherry.internal.v1.ExportFilesResponse
-	(*NodeSnapshot)(nil),                    // 65: wherry.internal.v1.NodeSnapshot
-	(*ListCopiesRequest)(nil),               // 66: wherry.internal.v1.ListCopiesRequest
-	(*ListCopiesResponse)(nil),              // 67: wherry.internal.v1.ListCopiesResponse
-	(*TakeSnapshotRequest)(nil),             // 68: wherry.internal.v1.TakeSnapshotRequest
-	(*TakeSnapshotResponse)(nil),            // 69: wherry.internal.v1.TakeSnapshotResponse
-	(*DeleteSnapshotRequest)(nil),           // 70: wherry.internal.v1.DeleteSnapshotRequest
-	(*DeleteSnapshotResponse)(nil),          // 71: wherry.internal.v1.DeleteSnapshotResponse
-	(*ListSnapshotsRequest)(nil),            // 72: wherry.internal.v1.ListSnapshotsRequest
-	(*ListSnapshotsResponse)(nil),           // 73: wherry.internal.v1.ListSnapshotsResponse
-	(*RevertVolumeRequest)(nil),             // 74: wherry.internal.v1.RevertVolumeRequest
-	(*RevertVolumeResponse)(nil),            // 75: wherry.internal.v1.RevertVolumeResponse
-	(*RunBackupJobRequest)(nil),             // 76: wherry.internal.v1.RunBackupJobRequest
-	(*BackupJobVolume)(nil),                 // 77: wherry.internal.v1.BackupJobVolume
-	(*RunBackupJobResponse)(nil),            // 78: wherry.internal.v1.RunBackupJobResponse
-	(*BackupJobResult)(nil),                 // 79: wherry.internal.v1.BackupJobResult
-	(*AccessRepositoryRequest)(nil),         // 80: wherry.internal.v1.AccessRepositoryRequest
-	(*AccessRepositoryResponse)(nil),        // 81: wherry.internal.v1.AccessRepositoryResponse
-	(*wherryv1.LogsRequest)(nil),            // 82: wherry.v1.LogsRequest
-	(*wherryv1.ListEndedPodsRequest)(nil),   // 83: wherry.v1.ListEndedPodsRequest
-	(*wherryv1.EndedPod)(nil),               // 84: wherry.v1.EndedPod
-	(*wherryv1.ExecRequest)(nil),            // 85: wherry.v1.ExecRequest
-	(*wherryv1.ExecResponse)(nil),           // 86: wherry.v1.ExecResponse
-	(*wherryv1.GetUsageRequest)(nil),        // 87: wherry.v1.GetUsageRequest
-	(*wherryv1.GetUsageResponse)(nil),       // 88: wherry.v1.GetUsageResponse
-	(wherryv1.Daemon)(0),                    // 89: wherry.v1.Daemon
-	(*wherryv1.DiagnoseDaemonResponse)(nil), // 90: wherry.v1.DiagnoseDaemonResponse
-	(*wherryv1.NodeImage)(nil),              // 91: wherry.v1.NodeImage
-	(wherryv1.ImagePull)(0),                 // 92: wherry.v1.ImagePull
-	(*wherryv1.ImageDetails)(nil),           // 93: wherry.v1.ImageDetails
-	(*wherryv1.VerifiedImage)(nil),          // 94: wherry.v1.VerifiedImage
-	(*wherryv1.ArchivedImage)(nil),          // 95: wherry.v1.ArchivedImage
-	(*anypb.Any)(nil),                       // 96: google.protobuf.Any
+	(*MeasureVolumeRequest)(nil),            // 61: wherry.internal.v1.MeasureVolumeRequest
+	(*MeasureVolumeResponse)(nil),           // 62: wherry.internal.v1.MeasureVolumeResponse
+	(*ImportFilesRequest)(nil),              // 63: wherry.internal.v1.ImportFilesRequest
+	(*ImportFilesResponse)(nil),             // 64: wherry.internal.v1.ImportFilesResponse
+	(*ExportFilesRequest)(nil),              // 65: wherry.internal.v1.ExportFilesRequest
+	(*ExportFilesResponse)(nil),             // 66: wherry.internal.v1.ExportFilesResponse
+	(*NodeSnapshot)(nil),                    // 67: wherry.internal.v1.NodeSnapshot
+	(*ListCopiesRequest)(nil),               // 68: wherry.internal.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),              // 69: wherry.internal.v1.ListCopiesResponse
+	(*TakeSnapshotRequest)(nil),             // 70: wherry.internal.v1.TakeSnapshotRequest
+	(*TakeSnapshotResponse)(nil),            // 71: wherry.internal.v1.TakeSnapshotResponse
+	(*DeleteSnapshotRequest)(nil),           // 72: wherry.internal.v1.DeleteSnapshotRequest
+	(*DeleteSnapshotResponse)(nil),          // 73: wherry.internal.v1.DeleteSnapshotResponse
+	(*ListSnapshotsRequest)(nil),            // 74: wherry.internal.v1.ListSnapshotsRequest
+	(*ListSnapshotsResponse)(nil),           // 75: wherry.internal.v1.ListSnapshotsResponse
+	(*RevertVolumeRequest)(nil),             // 76: wherry.internal.v1.RevertVolumeRequest
+	(*RevertVolumeResponse)(nil),            // 77: wherry.internal.v1.RevertVolumeResponse
+	(*RunBackupJobRequest)(nil),             // 78: wherry.internal.v1.RunBackupJobRequest
+	(*BackupJobVolume)(nil),                 // 79: wherry.internal.v1.BackupJobVolume
+	(*RunBackupJobResponse)(nil),            // 80: wherry.internal.v1.RunBackupJobResponse
+	(*BackupJobResult)(nil),                 // 81: wherry.internal.v1.BackupJobResult
+	(*AccessRepositoryRequest)(nil),         // 82: wherry.internal.v1.AccessRepositoryRequest
+	(*AccessRepositoryResponse)(nil),        // 83: wherry.internal.v1.AccessRepositoryResponse
+	(*wherryv1.LogsRequest)(nil),            // 84: wherry.v1.LogsRequest
+	(*wherryv1.ListEndedPodsRequest)(nil),   // 85: wherry.v1.ListEndedPodsRequest
+	(*wherryv1.EndedPod)(nil),               // 86: wherry.v1.EndedPod
+	(*wherryv1.ExecRequest)(nil),            // 87: wherry.v1.ExecRequest
+	(*wherryv1.ExecResponse)(nil),           // 88: wherry.v1.ExecResponse
+	(*wherryv1.GetUsageRequest)(nil),        // 89: wherry.v1.GetUsageRequest
+	(*wherryv1.GetUsageResponse)(nil),       // 90: wherry.v1.GetUsageResponse
+	(wherryv1.Daemon)(0),                    // 91: wherry.v1.Daemon
+	(*wherryv1.DiagnoseDaemonResponse)(nil), // 92: wherry.v1.DiagnoseDaemonResponse
+	(*wherryv1.NodeImage)(nil),              // 93: wherry.v1.NodeImage
+	(wherryv1.ImagePull)(0),                 // 94: wherry.v1.ImagePull
+	(*wherryv1.ImageDetails)(nil),           // 95: wherry.v1.ImageDetails
+	(*wherryv1.VerifiedImage)(nil),          // 96: wherry.v1.VerifiedImage
+	(*wherryv1.ArchivedImage)(nil),          // 97: wherry.v1.ArchivedImage
+	(*anypb.Any)(nil),                       // 98: google.protobuf.Any
 }
 var file_wherry_internal_v1_node_proto_depIdxs = []int32{
-	82, // 0: wherry.internal.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
-	83, // 1: wherry.internal.v1.NodeListEndedPodsRequest.request:type_name -> wherry.v1.ListEndedPodsRequest
-	84, // 2: wherry.internal.v1.NodeListEndedPodsResponse.pods:type_name -> wherry.v1.EndedPod
-	82, // 3: wherry.internal.v1.NodeEndedLogsRequest.request:type_name -> wherry.v1.LogsRequest
-	85, // 4: wherry.internal.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
-	86, // 5: wherry.internal.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
+	84, // 0: wherry.internal.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	85, // 1: wherry.internal.v1.NodeListEndedPodsRequest.request:type_name -> wherry.v1.ListEndedPodsRequest
+	86, // 2: wherry.internal.v1.NodeListEndedPodsResponse.pods:type_name -> wherry.v1.EndedPod
+	84, // 3: wherry.internal.v1.NodeEndedLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	87, // 4: wherry.internal.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
+	88, // 5: wherry.internal.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
 	9,  // 6: wherry.internal.v1.DialRequest.start:type_name -> wherry.internal.v1.DialStart
 	13, // 7: wherry.internal.v1.UsageResponse.node:type_name -> wherry.internal.v1.Usage
 	14, // 8: wherry.internal.v1.UsageResponse.pods:type_name -> wherry.internal.v1.PodUsage
 	15, // 9: wherry.internal.v1.PodUsage.containers:type_name -> wherry.internal.v1.ContainerUsage
 	13, // 10: wherry.internal.v1.ContainerUsage.usage:type_name -> wherry.internal.v1.Usage
-	87, // 11: wherry.internal.v1.HistoryRequest.request:type_name -> wherry.v1.GetUsageRequest
-	88, // 12: wherry.internal.v1.HistoryResponse.response:type_name -> wherry.v1.GetUsageResponse
-	89, // 13: wherry.internal.v1.NodeDiagnoseRequest.daemon:type_name -> wherry.v1.Daemon
-	90, // 14: wherry.internal.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseDaemonResponse
-	91, // 15: wherry.internal.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
-	91, // 16: wherry.internal.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
-	92, // 17: wherry.internal.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
-	93, // 18: wherry.internal.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
+	89, // 11: wherry.internal.v1.HistoryRequest.request:type_name -> wherry.v1.GetUsageRequest
+	90, // 12: wherry.internal.v1.HistoryResponse.response:type_name -> wherry.v1.GetUsageResponse
+	91, // 13: wherry.internal.v1.NodeDiagnoseRequest.daemon:type_name -> wherry.v1.Daemon
+	92, // 14: wherry.internal.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseDaemonResponse
+	93, // 15: wherry.internal.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
+	93, // 16: wherry.internal.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
+	94, // 17: wherry.internal.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
+	95, // 18: wherry.internal.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
 	30, // 19: wherry.internal.v1.ResolveTagResponse.failure:type_name -> wherry.internal.v1.RegistryFailure
 	30, // 20: wherry.internal.v1.FindNewerTagsResponse.failure:type_name -> wherry.internal.v1.RegistryFailure
-	91, // 21: wherry.internal.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
-	94, // 22: wherry.internal.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
-	95, // 23: wherry.internal.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
-	95, // 24: wherry.internal.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
-	91, // 25: wherry.internal.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
-	96, // 26: wherry.internal.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
-	96, // 27: wherry.internal.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
-	96, // 28: wherry.internal.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
-	96, // 29: wherry.internal.v1.TakeSnapshotRequest.volume:type_name -> google.protobuf.Any
-	65, // 30: wherry.internal.v1.TakeSnapshotResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
-	65, // 31: wherry.internal.v1.ListSnapshotsResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
-	96, // 32: wherry.internal.v1.RevertVolumeRequest.volume:type_name -> google.protobuf.Any
-	77, // 33: wherry.internal.v1.RunBackupJobRequest.volumes:type_name -> wherry.internal.v1.BackupJobVolume
-	96, // 34: wherry.internal.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
-	79, // 35: wherry.internal.v1.RunBackupJobResponse.results:type_name -> wherry.internal.v1.BackupJobResult
+	93, // 21: wherry.internal.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
+	96, // 22: wherry.internal.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
+	97, // 23: wherry.internal.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
+	97, // 24: wherry.internal.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
+	93, // 25: wherry.internal.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
+	98, // 26: wherry.internal.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
+	98, // 27: wherry.internal.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
+	98, // 28: wherry.internal.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
+	98, // 29: wherry.internal.v1.TakeSnapshotRequest.volume:type_name -> google.protobuf.Any
+	67, // 30: wherry.internal.v1.TakeSnapshotResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
+	67, // 31: wherry.internal.v1.ListSnapshotsResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
+	98, // 32: wherry.internal.v1.RevertVolumeRequest.volume:type_name -> google.protobuf.Any
+	79, // 33: wherry.internal.v1.RunBackupJobRequest.volumes:type_name -> wherry.internal.v1.BackupJobVolume
+	98, // 34: wherry.internal.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
+	81, // 35: wherry.internal.v1.RunBackupJobResponse.results:type_name -> wherry.internal.v1.BackupJobResult
 	0,  // 36: wherry.internal.v1.Node.Logs:input_type -> wherry.internal.v1.NodeLogsRequest
 	2,  // 37: wherry.internal.v1.Node.ListEndedPods:input_type -> wherry.internal.v1.NodeListEndedPodsRequest
 	4,  // 38: wherry.internal.v1.Node.EndedLogs:input_type -> wherry.internal.v1.NodeEndedLogsRequest
@@ -5009,56 +5116,58 @@ var file_wherry_internal_v1_node_proto_depIdxs = []int32{
 	55, // 61: wherry.internal.v1.Node.ListDeletedVolumes:input_type -> wherry.internal.v1.ListDeletedVolumesRequest
 	57, // 62: wherry.internal.v1.Node.UndeleteVolume:input_type -> wherry.internal.v1.UndeleteVolumeRequest
 	59, // 63: wherry.internal.v1.Node.PurgeVolume:input_type -> wherry.internal.v1.PurgeVolumeRequest
-	61, // 64: wherry.internal.v1.Node.ImportFiles:input_type -> wherry.internal.v1.ImportFilesRequest
-	63, // 65: wherry.internal.v1.Node.ExportFiles:input_type -> wherry.internal.v1.ExportFilesRequest
-	68, // 66: wherry.internal.v1.Node.TakeSnapshot:input_type -> wherry.internal.v1.TakeSnapshotRequest
-	70, // 67: wherry.internal.v1.Node.DeleteSnapshot:input_type -> wherry.internal.v1.DeleteSnapshotRequest
-	72, // 68: wherry.internal.v1.Node.ListSnapshots:input_type -> wherry.internal.v1.ListSnapshotsRequest
-	66, // 69: wherry.internal.v1.Node.ListCopies:input_type -> wherry.internal.v1.ListCopiesRequest
-	74, // 70: wherry.internal.v1.Node.RevertVolume:input_type -> wherry.internal.v1.RevertVolumeRequest
-	76, // 71: wherry.internal.v1.Node.RunBackupJob:input_type -> wherry.internal.v1.RunBackupJobRequest
-	80, // 72: wherry.internal.v1.Node.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
-	80, // 73: wherry.internal.v1.JobRepositories.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
-	1,  // 74: wherry.internal.v1.Node.Logs:output_type -> wherry.internal.v1.NodeLogsResponse
-	3,  // 75: wherry.internal.v1.Node.ListEndedPods:output_type -> wherry.internal.v1.NodeListEndedPodsResponse
-	5,  // 76: wherry.internal.v1.Node.EndedLogs:output_type -> wherry.internal.v1.NodeEndedLogsResponse
-	7,  // 77: wherry.internal.v1.Node.Exec:output_type -> wherry.internal.v1.NodeExecResponse
-	10, // 78: wherry.internal.v1.Node.Dial:output_type -> wherry.internal.v1.DialResponse
-	12, // 79: wherry.internal.v1.Node.Usage:output_type -> wherry.internal.v1.UsageResponse
-	17, // 80: wherry.internal.v1.Node.History:output_type -> wherry.internal.v1.HistoryResponse
-	19, // 81: wherry.internal.v1.Node.Diagnose:output_type -> wherry.internal.v1.NodeDiagnoseResponse
-	21, // 82: wherry.internal.v1.Node.ListImages:output_type -> wherry.internal.v1.NodeListImagesResponse
-	23, // 83: wherry.internal.v1.Node.PullImage:output_type -> wherry.internal.v1.NodePullImageResponse
-	25, // 84: wherry.internal.v1.Node.InspectImage:output_type -> wherry.internal.v1.NodeInspectImageResponse
-	27, // 85: wherry.internal.v1.Node.ResolveTag:output_type -> wherry.internal.v1.ResolveTagResponse
-	29, // 86: wherry.internal.v1.Node.FindNewerTags:output_type -> wherry.internal.v1.FindNewerTagsResponse
-	32, // 87: wherry.internal.v1.Node.RemoveImage:output_type -> wherry.internal.v1.NodeRemoveImageResponse
-	34, // 88: wherry.internal.v1.Node.PruneImages:output_type -> wherry.internal.v1.NodePruneImagesResponse
-	36, // 89: wherry.internal.v1.Node.VerifyImages:output_type -> wherry.internal.v1.NodeVerifyImagesResponse
-	38, // 90: wherry.internal.v1.Node.ExportImage:output_type -> wherry.internal.v1.NodeExportImageResponse
-	40, // 91: wherry.internal.v1.Node.HasImage:output_type -> wherry.internal.v1.HasImageResponse
-	42, // 92: wherry.internal.v1.Node.ReadBlob:output_type -> wherry.internal.v1.ReadBlobResponse
-	44, // 93: wherry.internal.v1.Node.MissingLayers:output_type -> wherry.internal.v1.MissingLayersResponse
-	46, // 94: wherry.internal.v1.Node.StageImage:output_type -> wherry.internal.v1.StageImageResponse
-	48, // 95: wherry.internal.v1.Node.FetchImports:output_type -> wherry.internal.v1.FetchImportsResponse
-	50, // 96: wherry.internal.v1.Node.ReadVolume:output_type -> wherry.internal.v1.ReadVolumeResponse
-	52, // 97: wherry.internal.v1.Node.WriteVolume:output_type -> wherry.internal.v1.WriteVolumeResponse
-	54, // 98: wherry.internal.v1.Node.DiscardVolume:output_type -> wherry.internal.v1.DiscardVolumeResponse
-	56, // 99: wherry.internal.v1.Node.ListDeletedVolumes:output_type -> wherry.internal.v1.ListDeletedVolumesResponse
-	58, // 100: wherry.internal.v1.Node.UndeleteVolume:output_type -> wherry.internal.v1.UndeleteVolumeResponse
-	60, // 101: wherry.internal.v1.Node.PurgeVolume:output_type -> wherry.internal.v1.PurgeVolumeResponse
-	62, // 102: wherry.internal.v1.Node.ImportFiles:output_type -> wherry.internal.v1.ImportFilesResponse
-	64, // 103: wherry.internal.v1.Node.ExportFiles:output_type -> wherry.internal.v1.ExportFilesResponse
-	69, // 104: wherry.internal.v1.Node.TakeSnapshot:output_type -> wherry.internal.v1.TakeSnapshotResponse
-	71, // 105: wherry.internal.v1.Node.DeleteSnapshot:output_type -> wherry.internal.v1.DeleteSnapshotResponse
-	73, // 106: wherry.internal.v1.Node.ListSnapshots:output_type -> wherry.internal.v1.ListSnapshotsResponse
-	67, // 107: wherry.internal.v1.Node.ListCopies:output_type -> wherry.internal.v1.ListCopiesResponse
-	75, // 108: wherry.internal.v1.Node.RevertVolume:output_type -> wherry.internal.v1.RevertVolumeResponse
-	78, // 109: wherry.internal.v1.Node.RunBackupJob:output_type -> wherry.internal.v1.RunBackupJobResponse
-	81, // 110: wherry.internal.v1.Node.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
-	81, // 111: wherry.internal.v1.JobRepositories.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
-	74, // [74:112] is the sub-list for method output_type
-	36, // [36:74] is the sub-list for method input_type
+	61, // 64: wherry.internal.v1.Node.MeasureVolume:input_type -> wherry.internal.v1.MeasureVolumeRequest
+	63, // 65: wherry.internal.v1.Node.ImportFiles:input_type -> wherry.internal.v1.ImportFilesRequest
+	65, // 66: wherry.internal.v1.Node.ExportFiles:input_type -> wherry.internal.v1.ExportFilesRequest
+	70, // 67: wherry.internal.v1.Node.TakeSnapshot:input_type -> wherry.internal.v1.TakeSnapshotRequest
+	72, // 68: wherry.internal.v1.Node.DeleteSnapshot:input_type -> wherry.internal.v1.DeleteSnapshotRequest
+	74, // 69: wherry.internal.v1.Node.ListSnapshots:input_type -> wherry.internal.v1.ListSnapshotsRequest
+	68, // 70: wherry.internal.v1.Node.ListCopies:input_type -> wherry.internal.v1.ListCopiesRequest
+	76, // 71: wherry.internal.v1.Node.RevertVolume:input_type -> wherry.internal.v1.RevertVolumeRequest
+	78, // 72: wherry.internal.v1.Node.RunBackupJob:input_type -> wherry.internal.v1.RunBackupJobRequest
+	82, // 73: wherry.internal.v1.Node.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
+	82, // 74: wherry.internal.v1.JobRepositories.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
+	1,  // 75: wherry.internal.v1.Node.Logs:output_type -> wherry.internal.v1.NodeLogsResponse
+	3,  // 76: wherry.internal.v1.Node.ListEndedPods:output_type -> wherry.internal.v1.NodeListEndedPodsResponse
+	5,  // 77: wherry.internal.v1.Node.EndedLogs:output_type -> wherry.internal.v1.NodeEndedLogsResponse
+	7,  // 78: wherry.internal.v1.Node.Exec:output_type -> wherry.internal.v1.NodeExecResponse
+	10, // 79: wherry.internal.v1.Node.Dial:output_type -> wherry.internal.v1.DialResponse
+	12, // 80: wherry.internal.v1.Node.Usage:output_type -> wherry.internal.v1.UsageResponse
+	17, // 81: wherry.internal.v1.Node.History:output_type -> wherry.internal.v1.HistoryResponse
+	19, // 82: wherry.internal.v1.Node.Diagnose:output_type -> wherry.internal.v1.NodeDiagnoseResponse
+	21, // 83: wherry.internal.v1.Node.ListImages:output_type -> wherry.internal.v1.NodeListImagesResponse
+	23, // 84: wherry.internal.v1.Node.PullImage:output_type -> wherry.internal.v1.NodePullImageResponse
+	25, // 85: wherry.internal.v1.Node.InspectImage:output_type -> wherry.internal.v1.NodeInspectImageResponse
+	27, // 86: wherry.internal.v1.Node.ResolveTag:output_type -> wherry.internal.v1.ResolveTagResponse
+	29, // 87: wherry.internal.v1.Node.FindNewerTags:output_type -> wherry.internal.v1.FindNewerTagsResponse
+	32, // 88: wherry.internal.v1.Node.RemoveImage:output_type -> wherry.internal.v1.NodeRemoveImageResponse
+	34, // 89: wherry.internal.v1.Node.PruneImages:output_type -> wherry.internal.v1.NodePruneImagesResponse
+	36, // 90: wherry.internal.v1.Node.VerifyImages:output_type -> wherry.internal.v1.NodeVerifyImagesResponse
+	38, // 91: wherry.internal.v1.Node.ExportImage:output_type -> wherry.internal.v1.NodeExportImageResponse
+	40, // 92: wherry.internal.v1.Node.HasImage:output_type -> wherry.internal.v1.HasImageResponse
+	42, // 93: wherry.internal.v1.Node.ReadBlob:output_type -> wherry.internal.v1.ReadBlobResponse
+	44, // 94: wherry.internal.v1.Node.MissingLayers:output_type -> wherry.internal.v1.MissingLayersResponse
+	46, // 95: wherry.internal.v1.Node.StageImage:output_type -> wherry.internal.v1.StageImageResponse
+	48, // 96: wherry.internal.v1.Node.FetchImports:output_type -> wherry.internal.v1.FetchImportsResponse
+	50, // 97: wherry.internal.v1.Node.ReadVolume:output_type -> wherry.internal.v1.ReadVolumeResponse
+	52, // 98: wherry.internal.v1.Node.WriteVolume:output_type -> wherry.internal.v1.WriteVolumeResponse
+	54, // 99: wherry.internal.v1.Node.DiscardVolume:output_type -> wherry.internal.v1.DiscardVolumeResponse
+	56, // 100: wherry.internal.v1.Node.ListDeletedVolumes:output_type -> wherry.internal.v1.ListDeletedVolumesResponse
+	58, // 101: wherry.internal.v1.Node.UndeleteVolume:output_type -> wherry.internal.v1.UndeleteVolumeResponse
+	60, // 102: wherry.internal.v1.Node.PurgeVolume:output_type -> wherry.internal.v1.PurgeVolumeResponse
+	62, // 103: wherry.internal.v1.Node.MeasureVolume:output_type -> wherry.internal.v1.MeasureVolumeResponse
+	64, // 104: wherry.internal.v1.Node.ImportFiles:output_type -> wherry.internal.v1.ImportFilesResponse
+	66, // 105: wherry.internal.v1.Node.ExportFiles:output_type -> wherry.internal.v1.ExportFilesResponse
+	71, // 106: wherry.internal.v1.Node.TakeSnapshot:output_type -> wherry.internal.v1.TakeSnapshotResponse
+	73, // 107: wherry.internal.v1.Node.DeleteSnapshot:output_type -> wherry.internal.v1.DeleteSnapshotResponse
+	75, // 108: wherry.internal.v1.Node.ListSnapshots:output_type -> wherry.internal.v1.ListSnapshotsResponse
+	69, // 109: wherry.internal.v1.Node.ListCopies:output_type -> wherry.internal.v1.ListCopiesResponse
+	77, // 110: wherry.internal.v1.Node.RevertVolume:output_type -> wherry.internal.v1.RevertVolumeResponse
+	80, // 111: wherry.internal.v1.Node.RunBackupJob:output_type -> wherry.internal.v1.RunBackupJobResponse
+	83, // 112: wherry.internal.v1.Node.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
+	83, // 113: wherry.internal.v1.JobRepositories.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
+	75, // [75:114] is the sub-list for method output_type
+	36, // [36:75] is the sub-list for method input_type
 	36, // [36:36] is the sub-list for extension type_name
 	36, // [36:36] is the sub-list for extension extendee
 	0,  // [0:36] is the sub-list for field type_name
@@ -5075,7 +5184,7 @@ func file_wherry_internal_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_internal_v1_node_proto_rawDesc), len(file_wherry_internal_v1_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   82,
+			NumMessages:   84,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

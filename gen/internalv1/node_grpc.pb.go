@@ -47,6 +47,7 @@ const (
 	Node_ListDeletedVolumes_FullMethodName = "/wherry.internal.v1.Node/ListDeletedVolumes"
 	Node_UndeleteVolume_FullMethodName     = "/wherry.internal.v1.Node/UndeleteVolume"
 	Node_PurgeVolume_FullMethodName        = "/wherry.internal.v1.Node/PurgeVolume"
+	Node_MeasureVolume_FullMethodName      = "/wherry.internal.v1.Node/MeasureVolume"
 	Node_ImportFiles_FullMethodName        = "/wherry.internal.v1.Node/ImportFiles"
 	Node_ExportFiles_FullMethodName        = "/wherry.internal.v1.Node/ExportFiles"
 	Node_TakeSnapshot_FullMethodName       = "/wherry.internal.v1.Node/TakeSnapshot"
@@ -122,6 +123,8 @@ type NodeClient interface {
 	UndeleteVolume(ctx context.Context, in *UndeleteVolumeRequest, opts ...grpc.CallOption) (*UndeleteVolumeResponse, error)
 	// PurgeVolume removes a volume's data from the trash for good.
 	PurgeVolume(ctx context.Context, in *PurgeVolumeRequest, opts ...grpc.CallOption) (*PurgeVolumeResponse, error)
+	// MeasureVolume returns the size of a volume's data, and of the data that are arriving.
+	MeasureVolume(ctx context.Context, in *MeasureVolumeRequest, opts ...grpc.CallOption) (*MeasureVolumeResponse, error)
 	// ImportFiles gives a volume the files of a tar archive, and then moves its former data
 	// to the trash.
 	ImportFiles(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ImportFilesRequest, ImportFilesResponse], error)
@@ -512,6 +515,16 @@ func (c *nodeClient) PurgeVolume(ctx context.Context, in *PurgeVolumeRequest, op
 	return out, nil
 }
 
+func (c *nodeClient) MeasureVolume(ctx context.Context, in *MeasureVolumeRequest, opts ...grpc.CallOption) (*MeasureVolumeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(MeasureVolumeResponse)
+	err := c.cc.Invoke(ctx, Node_MeasureVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *nodeClient) ImportFiles(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ImportFilesRequest, ImportFilesResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[11], Node_ImportFiles_FullMethodName, cOpts...)
@@ -699,6 +712,8 @@ type NodeServer interface {
 	UndeleteVolume(context.Context, *UndeleteVolumeRequest) (*UndeleteVolumeResponse, error)
 	// PurgeVolume removes a volume's data from the trash for good.
 	PurgeVolume(context.Context, *PurgeVolumeRequest) (*PurgeVolumeResponse, error)
+	// MeasureVolume returns the size of a volume's data, and of the data that are arriving.
+	MeasureVolume(context.Context, *MeasureVolumeRequest) (*MeasureVolumeResponse, error)
 	// ImportFiles gives a volume the files of a tar archive, and then moves its former data
 	// to the trash.
 	ImportFiles(grpc.ClientStreamingServer[ImportFilesRequest, ImportFilesResponse]) error
@@ -817,6 +832,9 @@ func (UnimplementedNodeServer) UndeleteVolume(context.Context, *UndeleteVolumeRe
 }
 func (UnimplementedNodeServer) PurgeVolume(context.Context, *PurgeVolumeRequest) (*PurgeVolumeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PurgeVolume not implemented")
+}
+func (UnimplementedNodeServer) MeasureVolume(context.Context, *MeasureVolumeRequest) (*MeasureVolumeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method MeasureVolume not implemented")
 }
 func (UnimplementedNodeServer) ImportFiles(grpc.ClientStreamingServer[ImportFilesRequest, ImportFilesResponse]) error {
 	return status.Error(codes.Unimplemented, "method ImportFiles not implemented")
@@ -1277,6 +1295,24 @@ func _Node_PurgeVolume_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Node_MeasureVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MeasureVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).MeasureVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_MeasureVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).MeasureVolume(ctx, req.(*MeasureVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Node_ImportFiles_Handler(srv interface{}, stream grpc.ServerStream) error {
 	return srv.(NodeServer).ImportFiles(&grpc.GenericServerStream[ImportFilesRequest, ImportFilesResponse]{ServerStream: stream})
 }
@@ -1470,6 +1506,10 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PurgeVolume",
 			Handler:    _Node_PurgeVolume_Handler,
+		},
+		{
+			MethodName: "MeasureVolume",
+			Handler:    _Node_MeasureVolume_Handler,
 		},
 		{
 			MethodName: "TakeSnapshot",

@@ -48,6 +48,8 @@ type User struct {
 	Constraint string
 	// Expires is the expiry of an OpenID provider's token, and zero for other credentials.
 	Expires time.Time
+	// InProcess means that a part of controld makes the request, on behalf of the user. No credentials can set it.
+	InProcess bool `json:"-"`
 }
 
 // Has reports whether the user is in a group.

@@ -26,7 +26,10 @@ type Direct struct {
 }
 
 // As returns the in-process API for a user.
-func (s *Server) As(u api.User) *Direct { return &Direct{s: s, user: u} }
+func (s *Server) As(u api.User) *Direct {
+	u.InProcess = true
+	return &Direct{s: s, user: u}
+}
 
 // KeepOwners returns an API whose updates do not change the managers of fields, so
 // that a later server-side apply of the changed fields has no conflict. Unowned fields
@@ -107,6 +110,16 @@ func (d *Direct) recreate(ctx context.Context, obj api.Object, o api.WriteOption
 		o.FieldManager = claims.RestoreManager
 	}
 	_, err = d.s.Create(ctx, d.user, t, obj, o)
+	return err
+}
+
+// Restore updates an object, which gets the managedFields that obj has.
+func (d *Direct) Restore(ctx context.Context, obj api.Object) error {
+	t, err := d.target(obj, "")
+	if err != nil {
+		return err
+	}
+	_, err = d.s.Update(ctx, d.user, t, obj, api.WriteOptions{FieldManager: claims.RestoreManager})
 	return err
 }
 

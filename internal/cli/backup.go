@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
+	"k8s.io/client-go/kubernetes"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 )
@@ -16,16 +17,16 @@ import (
 func backupCommand(s *session) *cobra.Command {
 	b := &backups{session: s}
 	root := &cobra.Command{
-		Use: "backup", Short: "Back up the cluster and its claims every night, and restore them",
-		Long: "Back up the cluster's state and all local claims every night, with restic, " +
-			"and restore them. These commands need the administrator's kubeconfig.\n\n" +
+		Use: "backup", Short: "Back up the cluster and its claims every night",
+		Long: "Back up the cluster's state and all local claims every night, with restic. " +
+			"`wherry restore` brings them back. These commands need the administrator's kubeconfig.\n\n" +
 			"If all machines are lost, `wherry cluster create --restore REPOSITORY` brings everything back.",
 		Example: "  wherry backup configure n1:/mnt/usb/wherry --passphrase-file passphrase\n" +
 			"  wherry backup now\n" +
-			"  wherry backup restore data --at 2030-01-02 --as old-data",
+			"  wherry backup list",
 	}
 	grpcAddressFlag(root.PersistentFlags(), &b.address)
-	root.AddCommand(b.configure(), b.list(), b.now(), b.drill(), b.restore(), b.forget())
+	root.AddCommand(b.configure(), b.list(), b.now(), b.drill(), b.forget())
 	return root
 }
 
@@ -34,7 +35,9 @@ type backups struct {
 	*session
 	address string
 	client  wherryv1.BackupsClient
-	v       *volumes
+	kube    kubernetes.Interface
+	// namespace is that of the flag, or else of the kubeconfig.
+	namespace string
 }
 
 // connected is run for a command that needs the clients.
@@ -46,7 +49,14 @@ func (b *backups) connected(f func(context.Context, []string) error) func(*cobra
 		}
 		defer conn.Close()
 		b.client = wherryv1.NewBackupsClient(conn)
-		if b.v, err = b.volumes(); err != nil {
+		if b.namespace, _, err = b.flags.ToRawKubeConfigLoader().Namespace(); err != nil {
+			return err
+		}
+		config, err := b.flags.ToRESTConfig()
+		if err != nil {
+			return err
+		}
+		if b.kube, err = kubernetes.NewForConfig(config); err != nil {
 			return err
 		}
 		return f(ctx, args)
@@ -79,20 +89,20 @@ func (b *backups) selected(ctx context.Context, names []string) (*wherryv1.ListB
 	if len(missing) > 0 || len(list.GetSeries()) == 0 {
 		what := strings.TrimSpace("claim " + strings.Join(missing, ", "))
 		return nil, fmt.Errorf("namespace %s has no %s with backups or with a local volume: "+
-			"`wherry backup list` shows all namespaces", b.v.namespace, what)
+			"`wherry backup list` shows all namespaces", b.namespace, what)
 	}
 	return list, nil
 }
 
 func (b *backups) selects(names []string, s *wherryv1.BackupSeries) bool {
 	if len(names) == 0 {
-		return *b.flags.Namespace == "" || s.GetNamespace() == b.v.namespace
+		return *b.flags.Namespace == "" || s.GetNamespace() == b.namespace
 	}
 	return slices.ContainsFunc(names, func(name string) bool { return b.isNamed(s, name) })
 }
 
 // isNamed reports whether name is that of a series, or of its claim in the current namespace.
 func (b *backups) isNamed(s *wherryv1.BackupSeries, name string) bool {
-	namesClaim := name == s.GetClaim() && s.GetNamespace() == b.v.namespace
+	namesClaim := name == s.GetClaim() && s.GetNamespace() == b.namespace
 	return name == s.GetName() || namesClaim
 }

@@ -36,7 +36,7 @@ func (b *backups) list() *cobra.Command {
 // printList prints the series, or the generations of the state.
 func (b *backups) printList(ctx context.Context, names []string) error {
 	if i := slices.IndexFunc(names, func(name string) bool { return name != stateSeries }); i >= 0 {
-		return fmt.Errorf("the backups of a claim are among its restore points: run `wherry -n %s history pvc/%s`", b.v.namespace, names[i])
+		return fmt.Errorf("the backups of a claim are among its restore points: run `wherry -n %s history pvc/%s`", b.namespace, names[i])
 	}
 	if len(names) == 0 { // also if there are no backups to list
 		defer b.warnOfBindMounts(ctx)
@@ -63,7 +63,7 @@ func (b *backups) printList(ctx context.Context, names []string) error {
 
 // warnOfBindMounts names the data of Compose projects that no backup has.
 func (b *backups) warnOfBindMounts(ctx context.Context) {
-	warnings, err := deploy.Unprotected(ctx, b.v.kube, *b.flags.Namespace)
+	warnings, err := deploy.Unprotected(ctx, b.kube, *b.flags.Namespace)
 	if err != nil && ctx.Err() == nil {
 		warnings = append(warnings, "the bind mounts of Compose projects, which are not backed up, cannot be listed: "+err.Error())
 	}

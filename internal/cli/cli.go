@@ -119,7 +119,7 @@ func rootCommand(c *console, version string, streams genericiooptions.IOStreams,
 	s := newSession(c, flags)
 	groups := templates.CommandGroups{{Message: "Wherry's Own Commands:", Commands: []*cobra.Command{
 		composeCommand(s), statusCommand(s), whyCommand(s), uiCommand(s), alertsCommand(s), reportCommand(s, version),
-		clusterCommand(s), userCommand(s), doctorCommand(s), backupCommand(s), historyCommand(s), volumeCommand(s),
+		clusterCommand(s), userCommand(s), doctorCommand(s), backupCommand(s), historyCommand(s), restoreCommand(s), volumeCommand(s),
 		ingressCommand(s), netCommand(s), imageCommand(s), testbedCommand(c),
 	}}}
 	for _, own := range groups[0].Commands {
@@ -129,7 +129,6 @@ func rootCommand(c *console, version string, streams genericiooptions.IOStreams,
 	}
 	groups.Add(root)
 	addEndedLogs(root, s)
-	addUndoWithData(root, s)
 	completeSuggestions(root)
 	addVersion(root, version, streams)
 	showFirst(root, groups)

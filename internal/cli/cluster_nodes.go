@@ -58,7 +58,7 @@ func printStranded(w io.Writer, claims []*wherryv1.Subject) {
 	fmt.Fprintf(w, "It has the data of %s. The pods wait until it joins again, or until you restore the data:\n",
 		report.Count(len(claims), "claim"))
 	for _, claim := range claims {
-		fmt.Fprintf(w, "  wherry -n %s backup restore %s\n", claim.GetNamespace(), claim.GetName())
+		fmt.Fprintf(w, "  wherry -n %s restore pvc/%s --to last-backup\n", claim.GetNamespace(), claim.GetName())
 	}
 }
 

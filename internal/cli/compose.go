@@ -52,7 +52,7 @@ func composeCommand(s *session) *cobra.Command {
 	f.StringArrayVar(&c.files.Profiles, "profile", nil, "profiles to enable")
 	grpcAddressFlag(root.PersistentFlags(), &c.address)
 	root.AddCommand(c.up(), c.down(), c.ps(), c.logs(), c.exec(), c.runOnce(), c.restart(), c.stop(), c.start(),
-		c.pull(), c.config(), c.convert(), c.ls(), c.history())
+		c.pull(), c.config(), c.convert(), c.ls(), c.history(), c.restore())
 	refuseUnsupported(root)
 	return root
 }
@@ -149,12 +149,7 @@ func (c *composeCommands) open(name string, do func(*deploy.Project) error) erro
 		},
 		ImportFiles: c.importFiles,
 		DeletedClaims: func(ctx context.Context, namespace string) ([]string, error) {
-			v, err := c.volumes()
-			if err != nil {
-				return nil, err
-			}
-			v.namespace = namespace
-			return newRestorer(v, wherryv1.NewBackupsClient(conn), restoreFlags{}).recoverableClaims(ctx)
+			return c.claimsWithHistory(ctx, wherryv1.NewHistoryClient(conn), namespace)
 		},
 		Host:     deploy.ThisHost(),
 		Engine:   docker.Find(),

@@ -245,7 +245,7 @@ func (c *composeCommands) down() *cobra.Command {
 		Use:   "down [SERVICE…]",
 		Short: "Stop and remove the services",
 		Long: "Stop and remove the services. The namespace and the claims stay, so the next `up` finds the data.\n\n" +
-			"With -v, the claims of named and anonymous volumes go to the trash, from which `wherry volume undelete` brings " +
+			"With -v, the claims of named and anonymous volumes go to the trash, from which `wherry restore` brings " +
 			"them back for seven days. External volumes, and claims that were bind mounts, always stay.",
 	}
 	var o deploy.DownOptions

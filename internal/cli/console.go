@@ -1,15 +1,18 @@
 package cli
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 )
 
@@ -87,4 +90,27 @@ func (c *console) confirm(ctx context.Context, yes bool, question string) error 
 		return errors.New("the plan was not confirmed")
 	}
 	return err
+}
+
+// asker returns a function that asks the user for a line, or nil without a terminal.
+func (c *console) asker() func(ctx context.Context, question string) (string, error) {
+	in, ok := c.In.(*os.File)
+	if !ok || !term.IsTerminal(int(in.Fd())) {
+		return nil
+	}
+	lines := bufio.NewScanner(in)
+	return func(ctx context.Context, question string) (string, error) {
+		fmt.Fprint(c.ErrOut, question)
+		answer := make(chan string, 1)
+		go func() { // a read of the terminal cannot be interrupted, and ends with the process
+			lines.Scan()
+			answer <- strings.TrimSpace(lines.Text())
+		}()
+		select {
+		case line := <-answer:
+			return line, nil
+		case <-ctx.Done():
+			return "", context.Cause(ctx)
+		}
+	}
 }

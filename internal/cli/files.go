@@ -27,7 +27,8 @@ import (
 )
 
 func (c *volumeCommands) volumeImport() *cobra.Command {
-	var f restoreFlags
+	var node string
+	var evict bool
 	var capacity resource.QuantityValue
 	cmd := &cobra.Command{
 		Use:   "import CLAIM DIRECTORY|TAR",
@@ -41,7 +42,7 @@ func (c *volumeCommands) volumeImport() *cobra.Command {
 		Example:           "  sudo wherry volume import data /var/lib/docker/volumes/app_data/_data --size 10Gi",
 		ValidArgsFunction: c.complete(claimsResource, ""),
 		RunE: c.connected(func(ctx context.Context, service wherryv1.VolumesClient, namespace string, args []string) error {
-			r := &wherryv1.ImportVolumeRequest{Namespace: namespace, Claim: args[0], Node: f.node, Evict: f.evict, ValidateOnly: true}
+			r := &wherryv1.ImportVolumeRequest{Namespace: namespace, Claim: args[0], Node: node, Evict: evict, ValidateOnly: true}
 			if !capacity.IsZero() {
 				r.Capacity = capacity.String()
 			}
@@ -65,9 +66,9 @@ func (c *volumeCommands) volumeImport() *cobra.Command {
 		}),
 	}
 	cmd.Flags().Var(&capacity, "size", "size of the claim, if it has to be created, such as 10Gi")
-	cmd.Flags().StringVar(&f.node, "node", "",
+	cmd.Flags().StringVar(&node, "node", "",
 		"node for a new volume; default: the node with the most free space that suits the claim's pods")
-	f.addEvict(cmd)
+	cmd.Flags().BoolVar(&evict, "evict", false, "evict the pods that use the claim, so that their controllers start them again")
 	return cmd
 }
 

@@ -21,8 +21,13 @@ import (
 )
 
 const aboutHistory = "A restore point is a moment of an application: backups, snapshots, and data that were deleted or replaced. " +
-	"`-o wide` shows each copy, and its name for `wherry backup restore --from`, `wherry volume undelete --from` or " +
-	"`wherry volume revert`."
+	"`wherry restore --to POINT` returns to it. `-o wide` shows each copy."
+
+const (
+	claimKind = "PersistentVolumeClaim"
+	// maxHistory limits the list of points, in bytes.
+	maxHistory = 64 << 20
+)
 
 func historyCommand(s *session) *cobra.Command {
 	cmd := &cobra.Command{
@@ -51,16 +56,44 @@ func (c *composeCommands) history() *cobra.Command {
 		Args:  cobra.MaximumNArgs(1),
 	}
 	output := historyOutputFlag(cmd)
+	cmd.RunE = c.inNamespace(func(ctx context.Context, conn *grpc.ClientConn, namespace string, args []string) error {
+		return c.printHistory(ctx, wherryv1.NewHistoryClient(conn), namespace, args, *output)
+	})
+	return cmd
+}
+
+// inNamespace is run for a command that needs only a connection and the project's namespace.
+func (c *composeCommands) inNamespace(
+	f func(ctx context.Context, conn *grpc.ClientConn, namespace string, args []string) error,
+) func(*cobra.Command, []string) error {
 	noServices := func([]string) []string { return nil }
-	cmd.RunE = c.withName(noServices, func(ctx context.Context, p *deploy.Project, _ *project.Project, args []string) error {
+	return c.withName(noServices, func(ctx context.Context, p *deploy.Project, _ *project.Project, args []string) error {
 		conn, err := c.connect(c.address)
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
-		return c.printHistory(ctx, wherryv1.NewHistoryClient(conn), p.Namespace, args, *output)
+		return f(ctx, conn, p.Namespace, args)
 	})
-	return cmd
+}
+
+// claimsWithHistory returns the names of a namespace's claims that have restore points.
+func (c *console) claimsWithHistory(ctx context.Context, client wherryv1.HistoryClient, namespace string) (names []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	request := &wherryv1.ListRestorePointsRequest{Namespace: namespace, WaitForNodes: true}
+	list, err := client.ListRestorePoints(ctx, request, grpc.MaxCallRecvMsgSize(maxHistory))
+	for _, p := range list.GetPoints() {
+		for _, data := range p.GetCopies() {
+			names = append(names, data.GetClaim())
+		}
+	}
+	for _, place := range list.GetUnavailablePlaces() {
+		if place.GetNode() != "" {
+			fmt.Fprintln(c.ErrOut, "Warning:", oneLine(place.GetMessage()))
+		}
+	}
+	return names, err
 }
 
 func historyOutputFlag(cmd *cobra.Command) *string {
@@ -103,7 +136,7 @@ func (c *console) printHistory(ctx context.Context, client wherryv1.HistoryClien
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	request := &wherryv1.ListRestorePointsRequest{Namespace: namespace, Subject: subject}
-	list, err := client.ListRestorePoints(ctx, request, grpc.MaxCallRecvMsgSize(maxObjectMessage))
+	list, err := client.ListRestorePoints(ctx, request, grpc.MaxCallRecvMsgSize(maxHistory))
 	if err != nil {
 		return err
 	}

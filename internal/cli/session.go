@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericclioptions"
+	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
@@ -65,4 +66,15 @@ func (s *session) complete(kinds ...string) func(*cobra.Command, []string, strin
 		}
 		return utilcompletion.ResourceNameCompletionFunc(cmdutil.NewFactory(s.flags), kinds[len(args)])(cmd, nil, text)
 	}
+}
+
+// dynamicClient returns a client for objects of any kind, without a rate limit.
+func dynamicClient(flags *genericclioptions.ConfigFlags) (dynamic.Interface, error) {
+	config, err := flags.ToRESTConfig()
+	if err != nil {
+		return nil, err
+	}
+	config = rest.CopyConfig(config)
+	config.QPS = -1
+	return dynamic.NewForConfig(config)
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wake"
-	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // volumeCommands holds what the commands below `wherry volume` share.
@@ -24,15 +23,15 @@ func volumeCommand(s *session) *cobra.Command {
 	c := &volumeCommands{session: s}
 	root := &cobra.Command{
 		Use:   "volume",
-		Short: "Import, export, move, replicate, snapshot and undelete the data of claims",
-		Long: "Import, export, move, replicate, snapshot and undelete the data of PersistentVolumeClaims. `wherry backup` " +
-			"backs them up every night.\n\n" +
+		Short: "Import, export, move, replicate and snapshot the data of claims",
+		Long: "Import, export, move, replicate and snapshot the data of PersistentVolumeClaims. `wherry backup` " +
+			"backs them up every night, and `wherry restore` brings them back.\n\n" +
 			"These commands are for claims of the classes local and replicated, whose data are on the disks of " +
 			"the nodes. All but snapshot need the rights of an administrator. Other storage has tools of its own.",
 		Example: "  wherry volume list\n  wherry volume import data /srv/data\n  wherry volume move data n2",
 	}
 	root.AddCommand(c.volumeList(), c.volumeImport(), c.volumeExport(), c.volumeMove(), c.volumeReplicate(), c.volumePromote(),
-		c.volumeSnapshot(), c.volumeRevert(), c.volumeAdopt(), c.volumeUndelete(), c.volumePurge())
+		c.volumeSnapshot(), c.volumePurge())
 	return root
 }
 
@@ -98,7 +97,7 @@ type follower struct {
 
 // follow runs a long call, and shows its progress. If the connection breaks, it calls again, which may reach another member. timeout
 // counts from the first response. continues explains an interrupt or a timeout.
-func (c *volumeCommands) follow(
+func (c *console) follow(
 	ctx context.Context, label string, timeout time.Duration, call func(context.Context, *follower) error, continues func(error) error,
 ) error {
 	if timeout <= 0 {
@@ -161,21 +160,21 @@ func errContinues(work string, err error) error {
 	return fmt.Errorf("%s continues without this command, and `wherry volume list` shows it: %w", work, err)
 }
 
-// printedReport implements transfers.Reporter. progress may be nil.
+// printedReport prints the progress of a call. progress may be nil.
 type printedReport struct {
 	out      io.Writer
 	progress *progress
 }
 
-// Warn implements transfers.Reporter.
+// Warn prints a warning.
 func (r printedReport) Warn(warning string) { fmt.Fprintln(r.out, "Warning:", printable(warning)) }
 
-// Retry implements transfers.Reporter.
+// Retry prints a problem that delays the work.
 func (r printedReport) Retry(problem string) {
 	fmt.Fprintf(r.out, "%s; trying again\n", printable(problem))
 }
 
-// Show implements transfers.Reporter.
+// Show updates the status line.
 func (r printedReport) Show(detail string) {
 	if r.progress != nil {
 		r.progress.Set(detail)
@@ -189,8 +188,8 @@ func printUnlisted(out io.Writer, n *wherryv1.UnlistedNode) {
 // printDone says that a claim has its data. replaced means that it had others before.
 func printDone(out io.Writer, namespace, claim, node, what string, replaced bool) {
 	if replaced {
-		what += fmt.Sprintf("; its former data are in the trash, as %s%s; `wherry -n %s volume undelete %[1]s` can put them back",
-			claim, claims.ReplacedSuffix, namespace)
+		what += fmt.Sprintf("; its former data are in the trash; `wherry -n %s restore pvc/%s --to before-restore` puts them back",
+			namespace, claim)
 	}
 	fmt.Fprintf(out, "claim %s/%s on node %s: %s\n", namespace, claim, node, what)
 }

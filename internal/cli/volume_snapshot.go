@@ -23,7 +23,7 @@ func (c *volumeCommands) volumeSnapshot() *cobra.Command {
 		Long: "Create a VolumeSnapshot of a claim, and wait until it is ready. Its default name has the claim's name and the time. " +
 			"The first snapshot makes the cluster install the definitions of VolumeSnapshots.\n\n" +
 			"The snapshot is crash-consistent, also while pods use the claim. It is on the disk of the claim's node, so it is " +
-			"no backup. `wherry volume revert` returns to it, and `wherry delete volumesnapshot` removes it. " +
+			"no backup. `wherry restore` returns to it, and `wherry delete volumesnapshot` removes it. " +
 			"If it cannot be taken, the command says why, and leaves no snapshot behind.",
 		Example:           "  wherry volume snapshot data-db-0 before-upgrade",
 		ValidArgsFunction: c.complete(claimsResource),
@@ -47,7 +47,7 @@ func (c *volumeCommands) volumeSnapshot() *cobra.Command {
 			if err := c.follow(ctx, "taking snapshot "+name, timeout, call, continues); err != nil {
 				return err
 			}
-			_, err := fmt.Fprintf(c.Out, "snapshot %s/%s is ready; `wherry -n %[1]s volume revert %[3]s %[2]s` returns to it\n",
+			_, err := fmt.Fprintf(c.Out, "snapshot %s/%s is ready; `wherry -n %[1]s restore pvc/%[3]s --to %[2]s` returns to it\n",
 				namespace, name, args[0])
 			return err
 		}),

@@ -12,12 +12,16 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// authorizeTransfer refuses a request for a volume's data unless the user has the rights for everything that
-// the controller would do on their behalf.
+// authorizeTransfer refuses a request for a volume's data unless the control plane makes it, and the user has the rights for
+// everything that the controller would do on their behalf.
 func authorizeTransfer(r *Request) error {
 	v, ok := r.Object.(*corev1.PersistentVolume)
 	if !ok || r.Authorize == nil {
 		return nil
+	}
+	if old, _ := r.Old.(*corev1.PersistentVolume); !r.User.InProcess && unfinished(old) != unfinished(v) {
+		return apierr.Forbidden(r.Kind.KeyResource(), v.Name, fmt.Errorf("only the control plane begins, changes or ends a request "+
+			"in the annotation %s: use `wherry volume` or `wherry restore`", claims.TransferAnnotation))
 	}
 	wanted := delegated(v)
 	if old, ok := r.Old.(*corev1.PersistentVolume); ok && reflect.DeepEqual(delegated(old), wanted) {
@@ -31,6 +35,14 @@ func authorizeTransfer(r *Request) error {
 		}
 	}
 	return nil
+}
+
+// unfinished returns the record of a volume's transfer, or "" if that has ended: a saved manifest may have such a record. v may be nil.
+func unfinished(v *corev1.PersistentVolume) string {
+	if v == nil || !claims.TransferOf(v).Active() {
+		return ""
+	}
+	return v.Annotations[claims.TransferAnnotation]
 }
 
 // delegation is the part of a transfer that needs rights beyond those on volumes.

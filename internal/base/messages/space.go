@@ -6,7 +6,7 @@ const protectedSpace = "data that were deleted or replaced less than a day ago h
 
 // SpaceProtected returns why a volume gets no space although the trash could make room for it.
 func SpaceProtected() string {
-	return protectedSpace + ": `wherry volume list -A` shows them, `wherry volume undelete` brings them back, " +
+	return protectedSpace + ": `wherry volume list -A` shows them, `wherry restore` brings them back, " +
 		"and `wherry volume purge` removes them"
 }
 

@@ -1,100 +1,75 @@
 package backupscheduler
 
 import (
-	"encoding/json"
+	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"strings"
 
-	"google.golang.org/grpc"
-
-	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/base/prototime"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// ReadNamespace implements wherryv1.BackupsServer. It sends a namespace and its objects from the newest
-// backup of the state in which the namespace was not being deleted. NotFound means that all backups were
-// read, and none has the namespace.
-func (a *Scheduler) ReadNamespace(
-	r *wherryv1.ReadNamespaceRequest, out grpc.ServerStreamingServer[wherryv1.ReadNamespaceResponse],
-) error {
-	ctx := out.Context()
-	v, err := a.enter(ctx)
+// ReadNamespace returns a namespace and its objects from a backup of the state. NotFound means that all backups were read, and none
+// has the namespace.
+func (a *Scheduler) ReadNamespace(ctx context.Context, q backupcatalog.NamespaceQuery) (backupcatalog.Namespace, error) {
+	var found backupcatalog.Namespace
+	v, err := a.current(ctx)
 	if err != nil {
-		return err
+		return found, err
 	}
-	if r.GetNamespace() == "" {
-		return apierr.Required("namespace")
-	}
-	at := prototime.Time(r.GetLatestTime())
 	if err := v.verify(ctx); err != nil {
-		return errLocation(err)
+		return found, errLocation(err)
 	}
-	key := api.Key{Resource: "namespaces", Name: r.GetNamespace()}
+	key := api.Key{Resource: "namespaces", Name: q.Name}
 	backups := states{
 		repository: v.stateRepository(),
 		address:    v.Location.Address,
 		kinds:      v.snap.Codec().Kinds(),
 		recorded:   v.State().Generations,
 	}
-	b, err := backups.newest(ctx, at, func(s *store.Snapshot) bool {
-		namespace, found := s.Get(key)
-		return found && !namespace.Index.Deleting
+	id, b, err := backups.newest(ctx, q, func(s *store.Snapshot) bool {
+		namespace := s.Lookup(key)
+		if namespace == nil || namespace.GetDeletionTimestamp() != nil {
+			return false
+		}
+		return q.UID == "" || namespace.GetUID() == q.UID
 	})
 	if errors.Is(err, apierr.ErrNotFound) {
-		return apierr.New(apierr.ErrNotFound, "namespace %q: %v", key.Name, err)
+		return found, apierr.New(apierr.ErrNotFound, "namespace %q: %v", key.Name, err)
 	}
 	if err != nil {
-		return errLocation(fmt.Errorf("namespace %q: %w", key.Name, err))
+		return found, errLocation(fmt.Errorf("namespace %q: %w", key.Name, err))
 	}
 	if b.Cluster != a.Cluster { // it has the same passphrase, and was swapped in after verify
-		return errLocation(fmt.Errorf("%s has the state of another cluster, %s", v.Location.Address, b.Cluster))
+		return found, errLocation(fmt.Errorf("%s has the state of another cluster, %s", v.Location.Address, b.Cluster))
 	}
 	b.State.Use(a.Keyring(b.Keys))
-	snap := b.State.Snapshot()
-	for _, stored := range namespaceRecords(snap, key) {
-		resp, err := describeRecord(snap, stored)
+	found.ID = id
+	found.Time = b.Created
+	found.Objects, found.Unserved, err = namespaceObjects(b.State.Snapshot(), key)
+	return found, err
+}
+
+// namespaceObjects returns an existing namespace, and then all objects in it.
+func namespaceObjects(snap *store.Snapshot, key api.Key) (objects []api.Object, unserved []string, err error) {
+	objects = []api.Object{snap.Lookup(key)}
+	for resource := range snap.Resources() {
+		isRecord := strings.HasSuffix(resource, ".wherry") // the cluster keeps these itself
+		if isRecord || snap.Count(resource, key.Name) == 0 {
+			continue
+		}
+		if _, served := snap.Codec().Kinds().ByKey(resource); !served {
+			unserved = append(unserved, resource)
+			continue
+		}
+		list, err := store.List[api.Object](snap, resource, key.Name)
 		if err != nil {
-			return err
+			return nil, nil, err
 		}
-		resp.BackupTime = prototime.Stamp(b.Created)
-		if err := out.Send(resp); err != nil {
-			return err
-		}
+		objects = append(objects, list...)
 	}
-	return nil
-}
-
-// namespaceRecords returns the record of an existing namespace, and then all records in it.
-func namespaceRecords(snap *store.Snapshot, key api.Key) []*api.Record {
-	namespace, _ := snap.Get(key)
-	records := []*api.Record{namespace}
-	for name := range snap.Resources() {
-		records = slices.AppendSeq(records, snap.Scan(name, key.Name, api.Key{}))
-	}
-	return records
-}
-
-// describeRecord returns a record as JSON, or only its resource if the cluster no longer serves its kind.
-func describeRecord(snap *store.Snapshot, stored *api.Record) (*wherryv1.ReadNamespaceResponse, error) {
-	kind, served := snap.Codec().Kinds().ByKey(stored.Resource)
-	if !served {
-		return &wherryv1.ReadNamespaceResponse{Resource: stored.Resource}, nil
-	}
-	obj, err := store.Decode[api.Object](snap, stored)
-	if err != nil {
-		return nil, err
-	}
-	typed := obj.DeepCopyObject()
-	if typed.GetObjectKind().GroupVersionKind().Empty() {
-		typed.GetObjectKind().SetGroupVersionKind(kind.GVK())
-	}
-	text, err := json.Marshal(typed)
-	if err != nil {
-		return nil, err
-	}
-	return &wherryv1.ReadNamespaceResponse{Resource: kind.GroupResource().Resource, ObjectJson: string(text)}, nil
+	return objects, unserved, nil
 }

@@ -180,7 +180,7 @@ func (r *recovery) secondaryHasData(ctx context.Context, e *backupcatalog.Entry,
 	has, err := r.hasData(ctx, e, node)
 	if has && err == nil {
 		r.Event(e.Claim, corev1.EventTypeWarning, "RestoreSkipped", fmt.Sprintf("node %s has a copy of the volume: if that node does "+
-			"not take over, use `wherry volume promote` or `wherry backup restore`", node))
+			"not take over, use `wherry volume promote` or `wherry restore`", node))
 	}
 	return has, err
 }
@@ -208,7 +208,7 @@ func (r *recovery) requestRestore(ctx context.Context, e *backupcatalog.Entry, n
 	case node == e.Node || !r.unused(e.Volume):
 		r.Event(e.Claim, corev1.EventTypeWarning, "RestoreFailed",
 			"the volume has no backup: delete the claim and its pods to begin with an empty volume, "+
-				"or use `wherry backup restore` or `wherry volume import`")
+				"or use `wherry restore` or `wherry volume import`")
 		return nil
 	}
 	var volume *corev1.PersistentVolume

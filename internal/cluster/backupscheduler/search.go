@@ -2,58 +2,33 @@ package backupscheduler
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 )
 
-// FindBackup implements wherryv1.BackupsServer.
-func (a *Scheduler) FindBackup(
-	ctx context.Context, r *wherryv1.FindBackupRequest,
-) (*wherryv1.FindBackupResponse, error) {
-	v, err := a.enter(ctx)
+// FindBackup checks that the repository has the backup of a claim with an ID. An empty ID stands for the newest backup.
+func (a *Scheduler) FindBackup(ctx context.Context, namespace, claim, id string) (backupcatalog.Found, error) {
+	v, err := a.current(ctx)
 	if err != nil {
-		return nil, err
+		return backupcatalog.Found{}, err
 	}
-	if r.GetNamespace() == "" {
-		return nil, apierr.Required("namespace")
-	}
-	if r.GetClaim() == "" {
-		return nil, apierr.Required("claim")
-	}
-	at := prototime.Time(r.GetLatestTime())
-	ofClaim := func(e *backupcatalog.Entry) bool {
-		return e.Claim.Namespace == r.GetNamespace() && e.Claim.Name == r.GetClaim()
-	}
-	c, err := v.choose(ctx, at, r.GetId(), ofClaim)
+	ofClaim := func(e *backupcatalog.Entry) bool { return e.Claim.Namespace == namespace && e.Claim.Name == claim }
+	c, err := v.choose(ctx, time.Time{}, id, ofClaim)
 	if err != nil {
-		return nil, err
+		return backupcatalog.Found{}, err
 	}
-	e := c.source
-	resp := &wherryv1.FindBackupResponse{Series: e.Name, Generation: describe(c.generation), Node: e.Node}
+	found := backupcatalog.Found{Series: c.source.Series, Generation: c.generation, Warnings: c.suspicions()}
 	if !c.generation.Consistent {
-		resp.Warnings = append(resp.Warnings, "backup "+c.generation.ID+" may not be crash-consistent")
+		found.Warnings = append(found.Warnings, "backup "+c.generation.ID+" may not be crash-consistent")
 	}
-	resp.Warnings = append(resp.Warnings, c.suspicions()...)
-	ofOtherVolume := func(other *backupcatalog.Entry) bool {
-		return ofClaim(other) && other.VolumeUID != e.VolumeUID && len(other.Generations) > 0
-	}
-	if slices.ContainsFunc(v.Claims(), ofOtherVolume) && r.GetLatestTime() == nil && r.GetId() == "" {
-		warning := "earlier volumes of " + e.Subject() + " have backups too, which --at selects"
-		resp.Warnings = append(resp.Warnings, warning)
-	}
-	claim, err := json.Marshal(e.Claim)
-	resp.ClaimJson = string(claim)
-	return resp, err
+	return found, nil
 }
 
 // choice is a backup to restore.
@@ -73,7 +48,7 @@ func (c choice) suspicions() (warnings []string) {
 	}
 	if c.untrusted.Time.After(c.generation.Time) {
 		warnings = append(warnings, "the newer backup "+c.untrusted.ID+
-			" is passed over, because no leader has recorded it: --from selects it")
+			" is passed over, because no leader has recorded it: --to selects it")
 	}
 	if c.generation.Found {
 		warnings = append(warnings, "no leader has recorded backup "+c.generation.ID+

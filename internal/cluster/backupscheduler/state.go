@@ -99,33 +99,48 @@ type states struct {
 	recorded []backupcatalog.Generation
 }
 
-// newest returns the newest state up to a time that accept accepts.
+// newest returns the newest state within the limits of q that accept accepts, and the ID of its backup.
 func (s states) newest(
-	ctx context.Context, at time.Time, accept func(*store.Snapshot) bool,
-) (*statefile.Backup, error) {
-	list, err := s.repository.Snapshots(ctx)
+	ctx context.Context, q backupcatalog.NamespaceQuery, accept func(*store.Snapshot) bool,
+) (string, *statefile.Backup, error) {
+	list, err := s.upTo(ctx, q.LatestID, q.LatestTime)
 	if err != nil {
-		return nil, err
-	}
-	list = slices.DeleteFunc(list, func(snapshot restic.Snapshot) bool {
-		return !at.IsZero() && snapshot.Time.Truncate(time.Second).After(at)
-	})
-	if g, ok := backupcatalog.Pick(s.recorded, at); ok && isWithheld(g, list) {
-		return nil, fmt.Errorf("the state's backup of %s is missing from %s (--at selects an earlier backup)",
-			g.Time.UTC().Format(time.RFC3339), s.address)
+		return "", nil, err
 	}
 	for _, snapshot := range slices.Backward(list) {
 		b, err := s.read(ctx, snapshot.ID)
 		if err != nil {
 			date := snapshot.Time.Format(time.RFC3339)
-			return nil, fmt.Errorf("read the state of %s (--at selects an earlier backup): %w", date, err)
+			return "", nil, fmt.Errorf("read the state of %s (--to selects an earlier backup): %w", date, err)
 		}
 		if accept(b.State.Snapshot()) {
-			return b, nil
+			return snapshot.ID, b, nil
 		}
 	}
-	return nil, apierr.New(apierr.ErrNotFound, "%s has no such backup of the cluster's state; "+
-		"a claim with a backup of its own can still be restored by its name", s.address)
+	return "", nil, apierr.New(apierr.ErrNotFound, "%s has no such backup of the cluster's state", s.address)
+}
+
+// upTo lists the backups up to an ID or, if that is empty, up to a time. It fails if the newest of them was removed.
+func (s states) upTo(ctx context.Context, id string, at time.Time) ([]restic.Snapshot, error) {
+	list, err := s.repository.Snapshots(ctx)
+	if err != nil {
+		return nil, err
+	}
+	const missing = "the state's backup %s is missing from %s (--to selects an earlier backup)"
+	if id != "" {
+		last := slices.IndexFunc(list, func(snapshot restic.Snapshot) bool { return snapshot.ID == id })
+		if last < 0 {
+			return nil, fmt.Errorf(missing, id, s.address)
+		}
+		return list[:last+1], nil
+	}
+	list = slices.DeleteFunc(list, func(snapshot restic.Snapshot) bool {
+		return !at.IsZero() && snapshot.Time.Truncate(time.Second).After(at)
+	})
+	if g, ok := backupcatalog.Pick(s.recorded, at); ok && isWithheld(g, list) {
+		return nil, fmt.Errorf(missing, "of "+g.Time.UTC().Format(time.RFC3339), s.address)
+	}
+	return list, nil
 }
 
 // isWithheld reports whether a list has neither a recorded generation nor a later backup.

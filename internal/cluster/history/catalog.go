@@ -5,7 +5,6 @@ package history
 import (
 	"cmp"
 	"slices"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -14,6 +13,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/record"
+	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
@@ -42,13 +42,95 @@ type catalog struct {
 	backups *backupcatalog.Catalog
 	// onNodes has the verified copies of the namespace.
 	onNodes []points.Copy
+	// key verifies the stamps.
+	key      []byte
+	restores *restorerecord.Log
+}
+
+// newCatalog returns the catalog of a namespace, without the copies on the nodes.
+func newCatalog(snap *store.Snapshot, namespace string) (catalog, error) {
+	c := catalog{snap: snap, namespace: namespace, present: snap.Lookup(api.Key{Resource: "namespaces", Name: namespace})}
+	lineage, err := cluster.Lineage(snap)
+	if err != nil {
+		return c, err
+	}
+	c.key = lineage.Key
+	if c.restores, err = restorerecord.Load(snap, namespace); err != nil {
+		return c, err
+	}
+	c.backups, err = backupcatalog.Load(snap)
+	return c, err
+}
+
+// nodes returns the names of all nodes.
+func (c *catalog) nodes() []string {
+	var names []string
+	for r := range c.snap.Scan("nodes", "", api.Key{}) {
+		names = append(names, r.Name)
+	}
+	return names
+}
+
+// add adds a node's verified copies, as far as they belong to the namespace. The data that one restore has replaced are one point,
+// however long that restore took.
+func (c *catalog) add(copies []points.Copy) {
+	for _, found := range copies {
+		if found.Namespace != c.namespace {
+			continue
+		}
+		replaced := func(step restorerecord.Step) bool { return step.Replaced == found.Stamp }
+		by := c.restores.Find(func(r *restorerecord.Restore) bool { return slices.ContainsFunc(r.Plan.Steps, replaced) })
+		if by != nil && found.Reason == points.BeforeRestore {
+			found.Batch = by.ID
+			found.Time = by.Began
+		}
+		c.onNodes = append(c.onNodes, found)
+	}
+}
+
+// history returns all points, for a request about a subject.
+func (c *catalog) history(subject api.Key) (points.History, error) {
+	all, err := c.points()
+	if err != nil {
+		return points.History{}, err
+	}
+	h := points.History{Points: c.withObjectsAlone(c.withReplacedObjects(all)), Claims: map[string]types.UID{}}
+	if c.present != nil {
+		h.Namespace = c.present.GetUID()
+	}
+	present, err := store.List[*corev1.PersistentVolumeClaim](c.snap, claimsResource, c.namespace)
+	if err != nil {
+		return points.History{}, err
+	}
+	for _, claim := range present {
+		h.Claims[claim.Name] = claim.UID
+	}
+	h.Wanted, err = claimsOf(c.snap, subject)
+	return h, err
+}
+
+// withReplacedObjects adds the objects that restores have replaced to the points of their data, or as points of their own.
+func (c *catalog) withReplacedObjects(all []points.Point) []points.Point {
+	for _, r := range c.restores.Restores {
+		if !restorerecord.HasReplaced(c.snap, r.ID) {
+			continue
+		}
+		objects := points.State{ID: r.ID, Time: r.Began, Reason: points.BeforeRestore}
+		if i := slices.IndexFunc(all, func(p points.Point) bool { return len(p.Copies) > 0 && p.Copies[0].Batch == r.ID }); i >= 0 {
+			all[i].Objects = objects
+		} else if !slices.ContainsFunc(r.Plan.Steps, func(step restorerecord.Step) bool { return step.Target.Replaces }) {
+			all = append(all, points.Point{Reason: points.BeforeRestore, NamespaceUID: r.Plan.NamespaceUID, Objects: objects})
+		}
+	}
+	points.Sort(all)
+	return all
 }
 
 // isFormer reports whether a namespace is not the present one. The points of a deleted namespace are all former.
-func (c catalog) isFormer(uid types.UID) bool { return c.present == nil || c.present.GetUID() != uid }
+func (c *catalog) isFormer(uid types.UID) bool { return c.present == nil || c.present.GetUID() != uid }
 
 // points returns the points that have data, the newest first.
-func (c catalog) points() ([]points.Point, error) {
+func (c *catalog) points() ([]points.Point, error) {
 	copies, err := c.snapshots()
 	if err != nil {
 		return nil, err
@@ -73,21 +155,25 @@ func byID(copies []points.Copy) map[string]points.Copy {
 }
 
 // isInUse reports whether a copy is the present data of a claim, or is about to be.
-func (c catalog) isInUse(found points.Copy) bool {
+func (c *catalog) isInUse(found points.Copy) bool {
 	v, exists := c.snap.Lookup(api.Key{Resource: "persistentvolumes", Name: found.Handle}).(*corev1.PersistentVolume)
 	if found.Form != points.Volume || !exists {
 		return false
 	}
 	hasRole := claims.Home(v) == found.Node || slices.Contains(claims.CopiesOf(v), found.Node)
-	claim := claims.ClaimOf(v, func(namespace, name string) *corev1.PersistentVolumeClaim {
-		claim, _ := c.snap.Lookup(api.Key{Resource: claimsResource, Namespace: namespace, Name: name}).(*corev1.PersistentVolumeClaim)
+	return hasRole && (claimOf(c.snap, v) != nil || claims.TransferOf(v).Active())
+}
+
+// claimOf returns the claim to which a volume is bound, or nil.
+func claimOf(snap *store.Snapshot, v *corev1.PersistentVolume) *corev1.PersistentVolumeClaim {
+	return claims.ClaimOf(v, func(namespace, name string) *corev1.PersistentVolumeClaim {
+		claim, _ := snap.Lookup(api.Key{Resource: claimsResource, Namespace: namespace, Name: name}).(*corev1.PersistentVolumeClaim)
 		return claim
 	})
-	return hasRole && (claim != nil || claims.TransferOf(v).Active())
 }
 
 // snapshots returns the VolumeSnapshots that can be restored. The state vouches for them, so they need no stamp.
-func (c catalog) snapshots() ([]points.Copy, error) {
+func (c *catalog) snapshots() ([]points.Copy, error) {
 	list, err := snapshots.List(c.snap, c.namespace)
 	if err != nil || c.present == nil {
 		return nil, err
@@ -129,7 +215,7 @@ func (c catalog) snapshots() ([]points.Copy, error) {
 }
 
 // backedUp returns the backups of the namespace's claims, as the leaders have recorded them.
-func (c catalog) backedUp() []points.Copy {
+func (c *catalog) backedUp() []points.Copy {
 	if c.backups == nil {
 		return nil
 	}
@@ -139,52 +225,26 @@ func (c catalog) backedUp() []points.Copy {
 			continue
 		}
 		for _, g := range e.Generations {
-			next := points.Copy{
-				ID:           g.ID,
-				Namespace:    c.namespace,
-				NamespaceUID: e.NamespaceUID,
-				Claim:        e.Claim.Name,
-				Form:         points.Backup,
-				Reason:       reasonOf(g),
-				Node:         e.Node,
-				Handle:       e.Name,
-				Time:         g.Time,
-				Descent:      claims.Descent{Generation: g.Stamp},
-				Images:       g.Images,
-				Bytes:        g.Bytes,
-				Capacity:     claims.Bytes(e.Claim.Spec.Resources.Requests.Storage()),
-				Inconsistent: !g.Consistent,
-			}
-			if !g.Due.IsZero() {
-				next.Batch = g.Due.UTC().Format(time.RFC3339)
-			}
-			copies = append(copies, next)
+			copies = append(copies, e.Copy(g))
 		}
 	}
 	return copies
 }
 
-func reasonOf(g backupcatalog.Generation) points.Reason {
-	if g.Requested {
-		return points.Requested
-	}
-	return points.Scheduled
-}
-
 // states returns the backups of the state, the oldest first.
-func (c catalog) states() []points.State {
+func (c *catalog) states() []points.State {
 	if c.backups == nil {
 		return nil
 	}
 	var states []points.State
 	for _, g := range c.backups.State().Generations {
-		states = append(states, points.State{ID: g.ID, Time: g.Time, Reason: reasonOf(g)})
+		states = append(states, points.State{ID: g.ID, Time: g.Time, Reason: g.Reason()})
 	}
 	return states
 }
 
 // withObjectsAlone adds a point for each backup of the state that has the present namespace, and belongs to none of the points.
-func (c catalog) withObjectsAlone(all []points.Point) []points.Point {
+func (c *catalog) withObjectsAlone(all []points.Point) []points.Point {
 	if c.present == nil {
 		return all
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
 const (
@@ -48,15 +49,21 @@ type holdings struct {
 	late time.Time
 }
 
-// refresh asks the named nodes on behalf of a namespace, and returns what is known of each. It forgets all other nodes.
-func (in *inventory) refresh(ctx context.Context, nodes Nodes, names []string, namespace string, key []byte) (map[string]holdings, error) {
+// refresh asks the nodes of a catalog, and returns what is known of each. It forgets all other nodes.
+// With patient, it also waits for slow nodes.
+func (in *inventory) refresh(ctx context.Context, nodes Nodes, c *catalog, patient bool) (map[string]holdings, error) {
+	names := c.nodes()
+	timeout := answerTimeout
+	if patient {
+		timeout = transfers.NodeTimeout
+	}
 	var clients []volumedata.Client
 	for _, name := range names {
-		if nodes.Responsive(name) && !in.isSpared(name) {
-			clients = append(clients, volumedata.Client{Name: name, Node: nodes.ClientFor(name, namespace)})
+		if quick := nodes.Responsive(name) && !in.isSpared(name); quick || patient {
+			clients = append(clients, volumedata.Client{Name: name, Node: nodes.ClientFor(name, c.namespace)})
 		}
 	}
-	answers := volumedata.Survey(ctx, clients, answerTimeout)
+	answers := volumedata.Survey(ctx, clients, timeout)
 	if ctx.Err() != nil { // the answers say nothing about the nodes
 		return nil, ctx.Err()
 	}
@@ -76,7 +83,7 @@ func (in *inventory) refresh(ctx context.Context, nodes Nodes, names []string, n
 		if !asked {
 			answer.Err = errAway
 		}
-		in.byNode[name].record(name, answer, key, now)
+		in.byNode[name].record(name, answer, c.key, now)
 		known[name] = *in.byNode[name]
 	}
 	return known, nil

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/duration"
@@ -11,15 +13,15 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/base/prototime"
-	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/cluster/restoreplan"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
 // maxCause limits the error of a node or of the repository in a message, in bytes.
@@ -29,14 +31,19 @@ const maxCause = 500
 type Server struct {
 	wherryv1.UnimplementedHistoryServer
 
-	Store store.Reader
-	Nodes Nodes
+	Store      store.Store
+	Nodes      Nodes
+	Repository restoreplan.Repository
+	// As returns the API for a user.
+	As func(api.User) transfers.Objects
 	// Identify authenticates the caller.
 	Identify func(context.Context) (api.User, error)
 	// Authorize returns an error unless the user may perform verb on the target.
 	Authorize func(u api.User, t api.Target, verb string) error
 
 	inventory inventory
+	// calls counts the open calls of Restore.
+	calls atomic.Int32
 }
 
 // ListRestorePoints implements wherryv1.HistoryServer. It never opens the repository, and waits for no node that is away.
@@ -51,26 +58,17 @@ func (s *Server) ListRestorePoints(
 	if err != nil {
 		return nil, err
 	}
-	isAdmin := user.Has(authz.Masters)
-	c, unavailable, err := s.load(ctx, r.GetNamespace(), isAdmin)
+	isAdmin := s.isAdmin(user)
+	c, unavailable, err := s.load(ctx, r, isAdmin)
 	if err != nil {
 		return nil, err
 	}
-	all, err := c.points()
+	history, err := c.history(subject)
 	if err != nil {
 		return nil, err
-	}
-	if subject == nil {
-		all = c.withObjectsAlone(all)
-	} else {
-		wanted, err := claimsOf(c.snap, *subject)
-		if err != nil {
-			return nil, err
-		}
-		all = points.Select(all, wanted)
 	}
 	resp := &wherryv1.ListRestorePointsResponse{UnavailablePlaces: unavailable}
-	for _, p := range all {
+	for _, p := range history.Candidates() {
 		if former := c.isFormer(p.NamespaceUID); isAdmin || !former { // the name may have passed to another owner
 			resp.Points = append(resp.Points, describe(p, former))
 		}
@@ -80,54 +78,45 @@ func (s *Server) ListRestorePoints(
 
 // admit checks a request and the caller's rights, and returns the subject, if there is one. The points name claims and images, and
 // the subject's points show which claims it uses.
-func (s *Server) admit(user api.User, namespace string, subject *wherryv1.HistorySubject) (*api.Target, error) {
+func (s *Server) admit(user api.User, namespace string, subject *wherryv1.HistorySubject) (api.Key, error) {
 	for _, resource := range []string{claimsResource, "pods"} {
 		if err := s.Authorize(user, api.Target{Version: "v1", Resource: resource, Namespace: namespace}, "list"); err != nil {
-			return nil, err
+			return api.Key{}, err
 		}
 	}
 	if len(validation.IsDNS1123Label(namespace)) > 0 {
-		return nil, apierr.BadField("namespace", "must be the name of a namespace, not %q", namespace)
+		return api.Key{}, apierr.BadField("namespace", "must be the name of a namespace, not %q", namespace)
 	}
 	if subject == nil {
-		return nil, nil
+		return api.Key{}, nil
 	}
 	target, err := targetOf(namespace, subject)
 	if err != nil {
-		return nil, err
+		return api.Key{}, err
 	}
-	return &target, s.Authorize(user, target, "get")
+	resource := strings.TrimSuffix(target.Resource+"."+target.Group, ".")
+	return api.Key{Resource: resource, Namespace: namespace, Name: target.Name}, s.Authorize(user, target, "get")
 }
 
 // load returns the catalog of a namespace, and the places that are away. Only with details do the messages quote errors.
-func (s *Server) load(ctx context.Context, namespace string, details bool) (catalog, []*wherryv1.UnavailablePlace, error) {
+func (s *Server) load(
+	ctx context.Context, r *wherryv1.ListRestorePointsRequest, details bool,
+) (catalog, []*wherryv1.UnavailablePlace, error) {
 	snap, err := s.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
 		return catalog{}, nil, err
 	}
-	lineage, err := cluster.Lineage(snap)
+	c, err := newCatalog(snap, r.GetNamespace())
 	if err != nil {
 		return catalog{}, nil, err
 	}
-	c := catalog{snap: snap, namespace: namespace, present: snap.Lookup(api.Key{Resource: "namespaces", Name: namespace})}
-	if c.backups, err = backupcatalog.Load(snap); err != nil {
-		return catalog{}, nil, err
-	}
-	var names []string
-	for r := range snap.Scan("nodes", "", api.Key{}) {
-		names = append(names, r.Name)
-	}
-	known, err := s.inventory.refresh(ctx, s.Nodes, names, namespace, lineage.Key)
+	known, err := s.inventory.refresh(ctx, s.Nodes, &c, r.GetWaitForNodes())
 	if err != nil {
 		return catalog{}, nil, err
 	}
 	var unavailable []*wherryv1.UnavailablePlace
-	for _, name := range names {
-		for _, found := range known[name].copies {
-			if found.Namespace == namespace {
-				c.onNodes = append(c.onNodes, found)
-			}
-		}
+	for _, name := range c.nodes() {
+		c.add(known[name].copies)
 		if known[name].err != nil {
 			unavailable = append(unavailable, &wherryv1.UnavailablePlace{Node: name, Message: nodeProblem(name, known[name], details)})
 		}

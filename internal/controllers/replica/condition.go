@@ -127,7 +127,7 @@ func (c *cluster) outageState(v *volume, outage string) state {
 				others = fmt.Sprintf("Node %s may still have an older copy, with which `%s` continues.",
 					former[0], v.promoteCommand(former[0]))
 			}
-			return newState(claims.ReplicaWaiting, "%s %s %s, or: wherry -n %s backup restore %s",
+			return newState(claims.ReplicaWaiting, "%s %s %s, or: wherry -n %s restore pvc/%s --to last-backup",
 				outage, others, repair, v.claim.Namespace, v.claim.Name)
 		}
 		return newState(claims.ReplicaWaiting, "%s The copy on node %s may lack the last writes. %s, or: %s",

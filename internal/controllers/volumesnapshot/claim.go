@@ -39,7 +39,7 @@ func (c *controller) protectClaim(ctx context.Context, claim *corev1.PersistentV
 		return nil
 	}
 	if claim.DeletionTimestamp != nil {
-		return refusal("claim %s is being deleted: `wherry volume undelete` can bring it back afterwards", claim.Name)
+		return refusal("claim %s is being deleted: `wherry restore` can bring it back afterwards", claim.Name)
 	}
 	next := claim.DeepCopy()
 	addFinalizers(next, claimFinalizer)

@@ -147,6 +147,9 @@ func (c signer) reconcile(ctx context.Context, s *store.Snapshot, key reconcile.
 
 // usersOf returns the unfinished pods on the volume's node that use the volume.
 func usersOf(s *store.Snapshot, v *volume) []*corev1.Pod {
+	if claims.Fenced(v) { // they are only waiting, and may be of another version than the data
+		return nil
+	}
 	var pods []*corev1.Pod
 	for r := range s.ByField("pods", "spec.nodeName", claims.Home(v)) {
 		if r.Namespace != v.Spec.ClaimRef.Namespace {

@@ -79,7 +79,7 @@ func (c *controller) clone(ctx context.Context, s *store.Snapshot, o observation
 	}
 	source, err := getVolume(s, o.transfer.Source)
 	if errors.Is(err, apierr.ErrNotFound) {
-		return nil, fmt.Errorf("the claim in dataSource was deleted: bring it back with `wherry volume undelete`, "+
+		return nil, fmt.Errorf("the claim in dataSource was deleted: bring it back with `wherry restore`, "+
 			"or delete this copy: %w", err)
 	}
 	if err != nil {

@@ -204,12 +204,12 @@ func stepClaiming(o observation) plan {
 	case o.claim.Spec.VolumeName == "" && claims.Mismatch(o.volume, o.claim) == "":
 		// Someone else has created the claim, which gets the volume that is reserved for it.
 		return plan{action: wait}
-	case o.transfer.Kind == claims.Restore: // the volume has no data yet
+	case o.transfer.Kind == claims.Restore, o.transfer.Kind == claims.Clone: // the volume has no data yet
 		return givingUp("claim %s exists, and cannot get this volume", o.claim.Name)
 	default:
 		why := cmp.Or(claims.Mismatch(o.volume, o.claim), "it has another volume")
 		return givingUp("claim %[1]s exists, and cannot get this volume (%[2]s): the data are retained, and "+
-			"`wherry volume adopt %[3]s NAME` gives them to a claim", o.claim.Name, why, o.volume.Name)
+			"`wherry restore pvc/NAME --to %[3]s` gives them to a claim", o.claim.Name, why, o.volume.Name)
 	}
 }
 

@@ -27,13 +27,14 @@ func checkClaims(s *search) {
 	for key, c := range each[*corev1.PersistentVolumeClaim](s, volumeClaims, "") {
 		s.count(volumeClaims, c.Namespace, c.Status.Phase == corev1.ClaimBound)
 		switch v := localVolume(s, c); {
+		case s.find(key, aspectWorking) != nil: // its restore has failed
 		case c.Status.Phase == corev1.ClaimLost:
 			s.add(&Finding{
 				Key:      key,
 				Reason:   "ClaimLost",
 				Cause:    "its PersistentVolume was deleted",
-				Advice:   "`wherry volume list` shows whether a node still has the data. Otherwise restore them",
-				Remedy:   restoreBackup(key),
+				Advice:   "Bring back its newest data",
+				Remedy:   undeleteClaim(key),
 				Critical: true,
 			})
 		case c.Status.Phase != corev1.ClaimBound:
@@ -295,7 +296,7 @@ const requestPatch = `{"spec":{"resources":{"requests":{"storage":"%s"}}}}`
 // stays until a person has acknowledged it, or has made another request.
 func checkLastTransfer(s *search, key api.Key, v *corev1.PersistentVolume) {
 	t := claims.TransferOf(v)
-	if t.State != claims.Failed || v.Annotations[claims.Acknowledged] == transferID(v) {
+	if t.State != claims.Failed || t.PartOf != "" || v.Annotations[claims.Acknowledged] == transferID(v) {
 		return
 	}
 	f := &Finding{Key: key, Aspect: aspectTransfer, Reason: "TransferFailed"}

@@ -101,6 +101,7 @@ const (
 	aspectReplica   Aspect = "replica"
 	aspectRetention Aspect = "retention"
 	aspectSpace     Aspect = "space"
+	aspectRestore   Aspect = "restore"
 	aspectTransfer  Aspect = "transfer"
 
 	// Of notes. The name of a volume follows aspectUnclaimed.

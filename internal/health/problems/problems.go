@@ -30,6 +30,7 @@ var rules = []func(*search){
 	checkFailover,
 	checkClocks,
 	checkUpgrade,
+	checkRestores,
 	checkClaims,
 	checkClaimSpace,
 	checkRetainedData,

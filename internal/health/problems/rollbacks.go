@@ -8,6 +8,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/report/remedy"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
@@ -68,7 +69,7 @@ func requesting(workload api.Key, verb rollback.Verb, subject string) *remedy.Re
 
 // undoWithData returns the command for a rollback with data. It also holds if a tool applies the undone template again.
 func undoWithData(workload api.Key) *remedy.Remedy {
-	return remedy.Wherry(workload.Namespace, "rollout undo %s --with-data", target(workload))
+	return remedy.Wherry(workload.Namespace, "restore %s --to "+points.LastUpdate, target(workload))
 }
 
 func reportDelay(s *search, w rollback.Workload, r rollback.Record) {

@@ -8,13 +8,14 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
 )
 
 // This file has all remedies that bring data back, or give them up.
 
 // restoreBackup gives a claim its newest backup.
 func restoreBackup(claim api.Key) *remedy.Remedy {
-	return remedy.Wherry(claim.Namespace, "backup restore %s", remedy.Name(claim.Name))
+	return remedy.Wherry(claim.Namespace, "restore %s --to "+points.LastBackup, target(claim))
 }
 
 // listBackups shows the backups of a claim, among its other restore points.
@@ -25,25 +26,34 @@ func listBackups(claim api.Key) *remedy.Remedy {
 // listAllVolumes shows the data of all namespaces, including the trash.
 func listAllVolumes() *remedy.Remedy { return remedy.Local("wherry volume list -A") }
 
-// undeleteClaim brings a deleted claim back.
+// undeleteClaim gives a claim that was deleted, or has lost its volume, its newest data.
 func undeleteClaim(claim api.Key) *remedy.Remedy {
-	return remedy.Wherry(claim.Namespace, "volume undelete %s", remedy.Name(claim.Name))
+	return remedy.Wherry(claim.Namespace, "restore %s", target(claim))
 }
 
 // undeleteData gives data back to the claim that they had, whether or not that exists again.
 func undeleteData(d claims.UnclaimedData) *remedy.Remedy {
-	return undeleteClaim(claimKey(d.Namespace, d.Claim)).With("--from %s --evict", remedy.Name(d.Volume))
+	return undeleteClaim(claimKey(d.Namespace, d.Claim)).With("--to %s", remedy.Name(d.Volume))
 }
 
 // adoptData gives data to a new claim.
 func adoptData(d claims.UnclaimedData) *remedy.Remedy {
-	return remedy.Wherry(d.Namespace, "volume adopt %s CLAIM", remedy.Name(d.Volume))
+	return remedy.Wherry(d.Namespace, "restore CLAIM --to %s", remedy.Name(d.Volume))
 }
 
 // adoptChoice gives a held claim one of the copies among which a person must choose.
 func adoptChoice(claim api.Key, c claims.Choice) *remedy.Remedy {
-	return remedy.Wherry(claim.Namespace, "volume adopt %s@%s %s --evict",
-		remedy.Name(c.Volume), remedy.Machine(c.Node), remedy.Name(claim.Name))
+	return undeleteClaim(claim).With("--to %s@%s", remedy.Name(c.Volume), remedy.Machine(c.Node))
+}
+
+// cancelRestores ends the unfinished and failed restores of a namespace.
+func cancelRestores(namespace string) *remedy.Remedy {
+	return remedy.Wherry(namespace, "restore --cancel")
+}
+
+// cancelRestoreOf ends the unfinished or failed restore of a claim.
+func cancelRestoreOf(claim api.Key) *remedy.Remedy {
+	return remedy.Wherry(claim.Namespace, "restore %s --cancel", target(claim))
 }
 
 // acceptData lets pods start on the present data of a held volume.

@@ -71,7 +71,7 @@ func (w *Worker) mount(ctx context.Context, v *volume) error {
 	tree, err := w.Volumes.MountVolume(ctx, v.Object)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && metav1.HasAnnotation(v.Object.ObjectMeta, claims.HasData):
-		return errors.New("the volume's data are missing: `wherry backup restore` restores them")
+		return errors.New("the volume's data are missing: `wherry restore` restores them")
 	case errors.Is(err, fs.ErrNotExist):
 		v.result.Note = "no data yet"
 		return nil

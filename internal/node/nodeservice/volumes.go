@@ -35,6 +35,8 @@ type VolumeData interface {
 	UndeleteVolume(ctx context.Context, name string) error
 	// PurgeVolume removes a volume from the trash for good.
 	PurgeVolume(name string) error
+	// MeasureVolume returns the fields of internalv1.MeasureVolumeResponse.
+	MeasureVolume(name string) (data, arrived int64, err error)
 	// ImportVolume replaces a volume's files by the files of a tar archive, and ExportVolume writes such an archive.
 	// Both refuse a volume that is not bound to the claim, unless the import creates the claim. transfer is the
 	// ID of the import.
@@ -154,6 +156,12 @@ func (v Volumes) UndeleteVolume(ctx context.Context, r *internalv1.UndeleteVolum
 // PurgeVolume implements internalv1.NodeServer.
 func (v Volumes) PurgeVolume(_ context.Context, r *internalv1.PurgeVolumeRequest) (*internalv1.PurgeVolumeResponse, error) {
 	return &internalv1.PurgeVolumeResponse{}, v.Data.PurgeVolume(r.GetName())
+}
+
+// MeasureVolume implements internalv1.NodeServer.
+func (v Volumes) MeasureVolume(_ context.Context, r *internalv1.MeasureVolumeRequest) (*internalv1.MeasureVolumeResponse, error) {
+	data, arrived, err := v.Data.MeasureVolume(r.GetName())
+	return &internalv1.MeasureVolumeResponse{DataBytes: data, ArrivedBytes: arrived}, err
 }
 
 // ImportFiles implements internalv1.NodeServer.

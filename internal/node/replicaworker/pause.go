@@ -149,7 +149,7 @@ func (w *worker) commitPause(ctx context.Context, in input, o replication.Observ
 
 // Recall deals with a local volume whose image has DRBD's metadata, and so cannot be mounted. If the control plane was restored from
 // a backup that is older than the conversion, it takes back the stored record. Otherwise the image becomes plain if a person has
-// chosen it, with `wherry volume undelete`. Recall does nothing for other volumes.
+// chosen it, with `wherry restore`. Recall does nothing for other volumes.
 func (s *Set) Recall(ctx context.Context, v *corev1.PersistentVolume) error {
 	handle := claims.Handle(v)
 	if claims.Replicated(v) {

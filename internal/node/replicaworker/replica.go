@@ -38,7 +38,7 @@ type Disk interface {
 
 // errNoImage means that a primary has lost its data.
 var errNoImage = errors.New("the volume's data are missing on this node: check that the right disk is mounted for volume-dir; " +
-	"`wherry volume promote` continues with the other copy, and `wherry backup restore` with a backup")
+	"`wherry volume promote` continues with the other copy, and `wherry restore` with a backup")
 
 // localReplica is the node's replica of one volume. It remembers what the worker has last seen of the files and the device, and
 // creates, grows and converts the files. Only the worker's goroutine uses it.

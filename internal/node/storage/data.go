@@ -38,6 +38,7 @@ type Data struct {
 	replicas *replicaworker.Set
 
 	statusChanged wake.Signal
+	arrivals      arrivals
 }
 
 // ReadVolume returns a context for a backup of a volume, see replicaworker.Set.Read.

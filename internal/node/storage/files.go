@@ -55,7 +55,7 @@ func (d *Data) FillVolume(
 		return err
 	}
 	err = d.replicas.Exclusive(ctx, handle, func() error {
-		return d.local.Images.Fill(ctx, handle, v.Spec.Capacity.Storage().Value(), origin, replaced, write)
+		return d.local.Images.Fill(ctx, handle, v.Spec.Capacity.Storage().Value(), origin, replaced, d.arrivals.watch(handle, write))
 	})
 	if err != nil {
 		return err
@@ -133,7 +133,7 @@ func (d *Data) ExportVolume(
 	switch how {
 	case volumedata.Damaged:
 		return apierr.New(apierr.ErrInvalid, "the volume's file system is damaged (noded's log has the details): "+
-			"`wherry backup restore` restores a backup, and keeps the damaged data in the trash")
+			"`wherry restore` restores a backup, and keeps the damaged data in the trash")
 	case local.Unused:
 		t, err = d.local.Mounter.Mount(ctx, name, nil)
 	default:

@@ -162,6 +162,6 @@ func (r *reclaimer) release(ctx context.Context, v *corev1.PersistentVolume) err
 	}
 	r.log.Info("moved the data of a volume to the trash", "data", dataOf(v))
 	r.events.Event(v, corev1.EventTypeNormal, "VolumeDataTrashed",
-		fmt.Sprintf("node %s moved the data of %s to its trash: `wherry volume undelete` brings them back", r.node, dataOf(v)))
+		fmt.Sprintf("node %s moved the data of %s to its trash: `wherry restore` brings them back", r.node, dataOf(v)))
 	return nil
 }

@@ -99,7 +99,7 @@ func (s *Snapshots) takeSnapshot(ctx context.Context, r volumedata.SnapshotReque
 	switch has := s.local.Has(claims.Handle(v)); {
 	case !has && s.assigned.hadData(v):
 		return apierr.New(apierr.ErrInvalid, "the data of volume %s are missing: `wherry volume list` shows whether they are in the "+
-			"trash or on another node; otherwise `wherry backup restore` restores a backup", v.Name)
+			"trash or on another node; otherwise `wherry restore` restores a backup", v.Name)
 	case !has:
 		request.EmptySize = v.Spec.Capacity.Storage().Value()
 	case len(h.Pods) > 0 && r.Pause == 0:

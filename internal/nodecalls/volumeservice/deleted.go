@@ -1,18 +1,14 @@
 package volumeservice
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
-	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
@@ -58,53 +54,18 @@ func unlistedNode(n transfers.Unlisted) *wherryv1.UnlistedNode {
 
 func deletedVolume(d *transfers.Deleted) *wherryv1.DeletedVolume {
 	namespace, claim := d.Claim()
-	text, _ := json.Marshal(&d.PersistentVolume) // API types always marshal
 	out := &wherryv1.DeletedVolume{
-		Namespace:  namespace,
-		Claim:      claim,
-		Volume:     d.Name,
-		Node:       d.Node,
-		Capacity:   d.Spec.Capacity.Storage().String(),
-		Released:   d.Released,
-		VolumeJson: string(text),
+		Namespace: namespace,
+		Claim:     claim,
+		Volume:    d.Name,
+		Node:      d.Node,
+		Capacity:  d.Spec.Capacity.Storage().String(),
+		Released:  d.Released,
 	}
 	if !d.Retained() {
 		out.ExpireTime = timestamppb.New(d.DeletionTimestamp.Add(claims.KeepDeleted))
 	}
 	return out
-}
-
-// InspectVolume implements wherryv1.VolumesServer.
-func (s *Service) InspectVolume(ctx context.Context, r *wherryv1.InspectVolumeRequest) (*wherryv1.InspectVolumeResponse, error) {
-	var found wherryv1.InspectVolumeResponse
-	err := s.serve(ctx, "", "", func(ctx context.Context, c *call) error {
-		if r.GetVolume() == "" {
-			return apierr.Required("volume")
-		}
-		if err := checkOptionalName("node", r.GetNode()); err != nil {
-			return err
-		}
-		// A node may get its own volumes, but this call is for those who may see all.
-		if err := c.authorize(api.Target{Version: "v1", Resource: "persistentvolumes"}, "list"); err != nil {
-			return err
-		}
-		pv, err := c.Volume(ctx, r.GetVolume())
-		if err != nil {
-			return err
-		}
-		if claims.LocalNode(pv) == "" {
-			return transfers.Refuse(transfers.OtherStorage, "volume %s is not on the disk of a node", pv.Name).
-				About("persistentvolumes/" + pv.Name)
-		}
-		err = c.Look(ctx, cmp.Or(r.GetNode(), claims.Home(pv)), pv.Name)
-		found.Busy = apierrors.IsConflict(err)
-		found.Present = err == nil || found.GetBusy()
-		if found.GetPresent() || apierrors.IsNotFound(err) {
-			return nil
-		}
-		return err
-	})
-	return &found, err
 }
 
 // PurgeVolumes implements wherryv1.VolumesServer.

@@ -98,26 +98,3 @@ func TestListDeletedVolumes(t *testing.T) {
 		t.Errorf("entries (-want +got):\n%s", diff)
 	}
 }
-
-func TestInspectVolume(t *testing.T) {
-	for _, tt := range []struct {
-		name          string
-		answer        any
-		present, busy bool
-		err           string
-	}{
-		{name: "present", answer: "data", present: true},
-		{name: "in use", answer: inUse(true)[dataPath], present: true, busy: true},
-		{name: "missing"},
-		{name: "something else is missing", answer: apierr.New(apierr.ErrNotFound, "no disk"), err: "no disk"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			got, err := newBed(t, withData(), answers{dataPath: tt.answer}).InspectVolume(t.Context(),
-				&wherryv1.InspectVolumeRequest{Volume: "pvc-b"})
-			wantRefusal(t, err, tt.err)
-			if got.GetPresent() != tt.present || got.GetBusy() != tt.busy {
-				t.Errorf("got {%v}, want present %t and busy %t", got, tt.present, tt.busy)
-			}
-		})
-	}
-}

@@ -76,7 +76,7 @@ func (c *call) checkReplica(ctx context.Context, t transfers.Target) error {
 	name := t.Claim.Name
 	r, replicated := claims.ReplicationOf(t.Volume)
 	report, reported := r.Reports[t.Node]
-	restore := fmt.Sprintf("promote another node, or run `wherry -n %s backup restore %s`", c.Namespace, name)
+	restore := fmt.Sprintf("promote another node, or run `wherry -n %s restore pvc/%s --to last-backup`", c.Namespace, name)
 	reportedComplete := reported && report.Complete
 	switch holders := claims.Holders(t.Volume); {
 	case !replicated:

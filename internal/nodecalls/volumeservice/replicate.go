@@ -123,7 +123,7 @@ func (c converter) conversionTarget(ctx context.Context, name string) (transfers
 			"claim %s ends with its pod, so it cannot be converted: use a claim of its own", name)
 	case claim.DeletionTimestamp != nil || pv.DeletionTimestamp != nil:
 		return transfers.Target{}, transfers.Refuse(transfers.ClaimEnds,
-			"claim %s or its volume is being deleted: `wherry volume undelete` brings it back afterwards", name)
+			"claim %s or its volume is being deleted: `wherry restore` brings it back afterwards", name)
 	}
 	return transfers.Target{Claim: claim, Volume: pv, Node: claims.Home(pv), Request: c.request}, nil
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
@@ -101,7 +102,7 @@ func (s *Service) serve(ctx context.Context, namespace, claim string, do func(co
 		user:      u.Name,
 		authorize: authorize,
 	}
-	c.Client = &transfers.Client{Objects: c.objects, Nodes: c.nodes, Namespace: namespace, Report: c.progress}
+	c.Client = &transfers.Client{Objects: c.objects, Nodes: volumedata.Disks(c.nodes.read), Namespace: namespace, Report: c.progress}
 	subject := "cluster"
 	if claim != "" {
 		subject = "persistentvolumeclaims/" + namespace + "/" + claim

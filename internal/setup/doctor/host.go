@@ -142,7 +142,7 @@ func (e *exam) volumes() {
 	}
 	slices.Sort(missing)
 	e.warn("%s lacks the data of the claims %s, whose pods will wait: mount their disk there, or set volume-dir "+
-		"in /etc/wherry/noded.yaml and restart noded; if the disk is lost, use `wherry backup restore`",
+		"in /etc/wherry/noded.yaml and restart noded; if the disk is lost, use `wherry restore`",
 		e.VolumeDir, strings.Join(missing, ", "))
 }
 

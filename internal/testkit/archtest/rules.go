@@ -83,7 +83,7 @@ func Wherry() Rules {
 			"controllers": {Control, "apiserver reconcile scheduler store pki routecompiler routing nodeapi settings volumestate api base"},
 			"dispatch":    {Control, "apiserver store routecompiler routing nodeapi image settings volumestate api base"},
 			"nodecalls":   {Control, "dispatch apiserver store backup routecompiler routing nodeapi image settings volumestate api base"},
-			"cluster":     {Control, "raftstore apiserver store backup pki nodeapi settings volumestate api base"},
+			"cluster":     {Control, "raftstore apiserver reconcile store backup pki routing nodeapi settings volumestate api base"},
 			"health":      {Control, "cluster store routecompiler routing nodeapi image settings report volumestate api base"},
 
 			"node":    {Node, "runtime volumes network dns netns backup pki routing nodeapi image settings volumestate api base"},
@@ -134,14 +134,14 @@ func Wherry() Rules {
 			`apiserver/admission`,
 			// Extensions of the engines.
 			`apiserver/admission/dynamic apiserver/aggregation apiserver/customresource
-			routecompiler/view cluster/backupcatalog reconcile/workload setup/doctor`,
+			routecompiler/view cluster/backupcatalog cluster/restorerecord cluster/savedobjects reconcile/workload setup/doctor`,
 			// Components.
 			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed dispatch/routelist ingress scheduler
 			kubeapi/discovery kubeapi/openapi kubeapi/render kubeapi/streaming
-			cluster/backupscheduler node/backupworker node/kubelethttp node/netview node/nodelink node/replicaworker
+			cluster/backupscheduler cluster/restoreplan node/backupworker node/kubelethttp node/netview node/nodelink node/replicaworker
 			cli/bugreport cli/compose/translate cli/definitions cli/upgrade cluster/diagnose health/problems setup testbed ui`,
 			// Parts of the assemblies.
-			`cli/compose/deploy cluster/history cluster/member cluster/peers health/alerts health/imageupdates
+			`cli/compose/deploy cluster/history cluster/member cluster/peers cluster/restorer health/alerts health/imageupdates
 			node/netsync node/storage nodecalls/*`,
 			`cluster/memberconfig node/podworker`,
 			`node/eviction node/imagesync`,

@@ -63,7 +63,7 @@ func repair(ctx context.Context, image, device string, options ...string) error 
 	code, out, err := run(ctx, "e2fsprogs", "e2fsck", append(options, "-p", device)...)
 	if err == nil && code > 1 { // 1: repaired
 		err = fmt.Errorf("the volume's file system is damaged: stop its pods, copy the file %s on this node, and run "+
-			"`e2fsck -fy %[1]s`; or restore a backup with `wherry backup restore`: %s", image, out)
+			"`e2fsck -fy %[1]s`; or restore a backup with `wherry restore`: %s", image, out)
 	}
 	return err
 }

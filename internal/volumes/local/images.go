@@ -186,3 +186,17 @@ func (i *Images) Origin(handle string) string {
 	n, _ := unix.Getxattr(i.files.image(handle), originAttribute, b)
 	return string(b[:max(n, 0)])
 }
+
+// Written returns the bytes of a volume's image without its reserve, or 0 if the volume has no image.
+func (i *Images) Written(handle string) (int64, error) {
+	if !isName(handle) || !i.files.has(handle) {
+		return 0, nil
+	}
+	image, err := os.Open(i.files.image(handle))
+	if err != nil {
+		return 0, err
+	}
+	defer image.Close()
+	layout, err := sparse.Scan(image)
+	return layout.Bytes(), err
+}

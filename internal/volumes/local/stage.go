@@ -51,8 +51,8 @@ func (d *Driver) Stage(ctx context.Context, v volumes.Persistent, dir string, _ 
 	mustExist := v.HasData || v.Replicated
 	if missing && mustExist {
 		return fmt.Errorf("the volume's data are missing on this node: check that the right disk is mounted for %s (volume-dir). "+
-			"`wherry volume list` shows data in the trash or on another node, which `wherry volume undelete` or "+
-			"`wherry volume move` bring back; otherwise `wherry backup restore` restores a backup", d.files.root)
+			"`wherry volume list` shows data in the trash or on another node, which `wherry restore` or "+
+			"`wherry volume move` bring back; `wherry history` also shows the backups", d.files.root)
 	}
 	if missing {
 		return d.create(ctx, v, dir)

@@ -26,7 +26,7 @@ const Acknowledged = LocalDriver + "/acknowledged"
 // maxProblem limits Transfer.Problem, which may quote a node, in bytes.
 const maxProblem = 2000
 
-// Transfer is a request to give a local volume data, together with its progress. A client makes the request
+// Transfer is a request to give a local volume data, together with its progress. The control plane makes the request
 // with one write of the result of Begin; package volumetransfer carries it out.
 type Transfer struct {
 	// ID tells a request from all others. Begin sets it.
@@ -53,6 +53,8 @@ type Transfer struct {
 	Replaces types.UID `json:"replaces,omitempty"`
 	// Users are the UIDs of the pods that may have mounted the volume of that claim. Replacing records them.
 	Users []types.UID `json:"users,omitempty"`
+	// PartOf is the ID of the restore that has made the request, and that reports its failure.
+	PartOf string `json:"partOf,omitempty"`
 	// Evict lets the transfer evict the pods that use the claim.
 	Evict bool `json:"evict,omitempty"`
 	// Claim describes the claim to create. Its name and namespace are those of the volume's claimRef.
@@ -188,6 +190,9 @@ func with(v *corev1.PersistentVolume, t Transfer) *corev1.PersistentVolume {
 //
 // For a replicated volume, a Move becomes a Handover, and a Revert may name another node too.
 func Begin(v *corev1.PersistentVolume, node string, t Transfer) (*corev1.PersistentVolume, error) {
+	if Fenced(v) && t.PartOf == "" {
+		return nil, fmt.Errorf("volume %s is %s", v.Name, Arriving(v))
+	}
 	if t.Kind == Move && Replicated(v) {
 		t.Kind = Handover
 	}
@@ -232,6 +237,9 @@ func requested(v *corev1.PersistentVolume, t Transfer, first TransferState) *cor
 	// Whatever becomes of these requests, pods must not get an empty volume. After any other failure, the volume is as it was.
 	if t.Kind == Clone || t.Kind == Restore || t.Kind == Undelete {
 		next.Annotations[HasData] = "true"
+	}
+	if t.PartOf != "" { // also a new volume must wait for the rest of its restore
+		return WithFence(next, true)
 	}
 	return next
 }
@@ -295,6 +303,9 @@ func GiveUp(v *corev1.PersistentVolume, problem string) *corev1.PersistentVolume
 // meanwhile.
 func Arriving(v *corev1.PersistentVolume) string {
 	t := TransferOf(v)
+	if Fenced(v) {
+		return cmp.Or(t.activity(), "waiting for the end of its restore")
+	}
 	if HoldOf(v).Unsettled() {
 		return cmp.Or(t.activity(), "waiting until its newest data are known")
 	}

@@ -57,6 +57,7 @@ var transitions = []transition{
 	{Move, Evicting, Moving, Failed},
 	{Move, Moving, Done, Failed},
 
+	{Clone, Claiming, Copying, Removing},
 	{Clone, Copying, Done, Failed},
 
 	{Import, Replicating, Evicting, Removing},

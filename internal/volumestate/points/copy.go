@@ -45,6 +45,9 @@ type Copy struct {
 	Namespace    string
 	NamespaceUID types.UID
 	Claim        string
+	// ClaimUID tells the claims apart that have had the name. Chosen means that an administrator has given that claim its data.
+	ClaimUID types.UID
+	Chosen   bool
 
 	Form   Form
 	Reason Reason
@@ -64,6 +67,8 @@ type Copy struct {
 	// Bytes is the space that the data take, and Capacity the size of their volume.
 	Bytes, Capacity          int64
 	Inconsistent, Replicated bool
+	// Unrecorded means that only the repository vouches for a backup, so a node may have forged it.
+	Unrecorded bool
 	// Stamp is the signed description of a copy on a node.
 	Stamp string
 }
@@ -136,6 +141,8 @@ func verify(key []byte, node string, r Report, now time.Time) (Copy, bool) {
 		Namespace:    stamp.Namespace,
 		NamespaceUID: stamp.NamespaceUID,
 		Claim:        stamp.Claim,
+		ClaimUID:     stamp.ClaimUID,
+		Chosen:       stamp.Origin != "",
 		Form:         r.Form,
 		Reason:       reasonOf(r),
 		Node:         node,

@@ -25,7 +25,7 @@ type Point struct {
 	Objects State
 }
 
-// State is a backup of the cluster's state.
+// State is a backup of the cluster's state or, with the reason BeforeRestore, the objects that the restore ID has replaced.
 type State struct {
 	ID     string
 	Time   time.Time

@@ -49,3 +49,22 @@ func (w Workload) templateOf(revision string, lookup Lookup) *corev1.PodTemplate
 		return nil
 	}
 }
+
+// Withheld reports whether the record keeps the workload's template from running. subject is then the subject of the request Proceed
+// that lets it run, or "" if the controller has yet to see the template.
+func (w Workload) Withheld(r Record, lookup Lookup) (subject string, withheld bool) {
+	switch {
+	case !r.Pinned:
+		return "", false
+	case r.Update != nil:
+		return r.Update.ID, true
+	case SameVersion(w.templateOf(r.Current, lookup), w.Template):
+		return "", false
+	case r.Delay != nil:
+		return r.Delay.Revision, true
+	case r.Rejected():
+		return r.Failure.Revision, true
+	default:
+		return "", true
+	}
+}

@@ -56,16 +56,8 @@ func (c *Client) Submit(ctx context.Context, t Target, request claims.Transfer) 
 	if t.Claim.UID == "" {
 		request.Claim = &corev1.PersistentVolumeClaimTemplate{ObjectMeta: t.Claim.ObjectMeta, Spec: t.Claim.Spec}
 	}
-	if request.Claim != nil {
-		err := c.Objects.CheckCreate(ctx, t.Claim.DeepCopy())
-		if apierrors.IsNotFound(err) {
-			return Ref{}, Refuse(Missing, "claim %s: %w: apply the namespace's manifest, or run `wherry create namespace %s`",
-				t.Claim.Name, err, c.Namespace)
-		}
-		onlyTaken := request.Replaces != "" && apierrors.IsAlreadyExists(err) // the name is checked after admission
-		if err != nil && !onlyTaken {
-			return Ref{}, err
-		}
+	if err := c.CheckClaim(ctx, t, request); err != nil {
+		return Ref{}, err
 	}
 	pv, err := c.writeRequest(ctx, t, request)
 	if apierrors.IsAlreadyExists(err) {
@@ -76,6 +68,22 @@ func (c *Client) Submit(ctx context.Context, t Target, request claims.Transfer) 
 		return Ref{}, err
 	}
 	return Ref{Volume: pv.Name, ID: claims.TransferOf(pv).ID}, nil
+}
+
+// CheckClaim returns an error if a request needs a new claim, and the API would refuse that claim.
+func (c *Client) CheckClaim(ctx context.Context, t Target, request claims.Transfer) error {
+	if t.Claim.UID != "" {
+		return nil
+	}
+	err := c.Objects.CheckCreate(ctx, t.Claim.DeepCopy())
+	if apierrors.IsNotFound(err) {
+		return Refuse(Missing, "claim %s: %w: apply the namespace's manifest, or run `wherry create namespace %s`",
+			t.Claim.Name, err, c.Namespace)
+	}
+	if request.Replaces != "" && apierrors.IsAlreadyExists(err) { // the name is checked after admission
+		return nil
+	}
+	return err
 }
 
 // writeRequest writes the PersistentVolume that carries a request.

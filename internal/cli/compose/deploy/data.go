@@ -133,7 +133,7 @@ func (p *plan) planData(ctx context.Context) error {
 func (p *plan) checkClaim(ctx context.Context, c translate.Claim, live *corev1.PersistentVolumeClaim) error {
 	switch {
 	case live.DeletionTimestamp != nil:
-		p.refusals.add("claim %s is being deleted: `wherry -n %s volume undelete %[1]s` says how to keep its data", live.Name, p.Namespace)
+		p.refusals.add("claim %s is being deleted: `wherry -n %s restore pvc/%[1]s` says how to keep its data", live.Name, p.Namespace)
 	case !p.scope.owns(live) && !c.External && !p.scope.owns(p.namespace):
 		p.refusals.add("claim %s exists, and is not of this project: rename the volume, or declare it as external", live.Name)
 	}
@@ -172,8 +172,8 @@ func (p *plan) planClaim(c translate.Claim, mounts []mount, inventory func() (do
 	emptyByName := choice == startEmpty && byName
 	switch {
 	case wasUsed && !exists && !byName: // a flag for all volumes is no consent to the loss of this claim
-		p.refusals.add("claim %s, which had the data of service %s, is gone: bring it back with `wherry -n %s volume undelete %[1]s` or "+
-			"`wherry -n %[3]s backup restore %[1]s`, or pass --empty=%[4]s", name, mounts[0].Service, p.Namespace, flagName)
+		p.refusals.add("claim %s, which had the data of service %s, is gone: bring it back with `wherry -n %s restore pvc/%[1]s`, "+
+			"or pass --empty=%[4]s", name, mounts[0].Service, p.Namespace, flagName)
 	case c.From != "" && !emptyByName:
 		p.planUpload(c, old, choice)
 	case exists && choice == startEmpty: // the claim keeps what it has

@@ -97,8 +97,8 @@ func (p *plan) checkDeleted(ctx context.Context, fresh []translate.Claim) error 
 	}
 	for _, c := range fresh {
 		if slices.Contains(deleted, c.Object.Name) {
-			p.refusals.add("claim %s was deleted, but the trash or a backup has its data: bring them back with `wherry backup restore "+
-				"--namespace %s`, or pass --empty; after that, `wherry -n %[2]s volume undelete %[1]s --evict` gets them from the trash",
+			p.refusals.add("claim %s was deleted, but the trash or a backup has its data: bring them back with "+
+				"`wherry -n %s restore`, or pass --empty",
 				c.Object.Name, p.Namespace)
 		}
 	}

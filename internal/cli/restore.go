@@ -1,0 +1,251 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
+)
+
+const aboutRestore = "Without --to, the command brings back what is missing, in its newest state: a deleted namespace, deleted " +
+	"objects, and claims that were deleted or have lost their data. It replaces nothing.\n\n" +
+	"With --to, it stops the pods, and returns the claims, the workloads' templates and their configuration to that point. " +
+	"What it replaces becomes a restore point, so `--to before-restore` undoes it for seven days.\n\n" +
+	"The command shows its plan and asks. The restore continues if the command is interrupted, and the same command follows it " +
+	"again. It needs the rights of a cluster administrator."
+
+// restoreTimeout is how long the command follows its restore.
+const restoreTimeout = 7 * 24 * time.Hour
+
+// restoring is one run of `wherry restore`.
+type restoring struct {
+	*console
+	client wherryv1.HistoryClient
+	// ask is nil without a terminal.
+	ask func(ctx context.Context, question string) (string, error)
+
+	to, as, node                  string
+	dataOnly, dryRun, yes, cancel bool
+}
+
+func (r *restoring) addFlags(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringVar(&r.to, "to", "", `a point of "wherry history"; last-backup, before-update or before-restore; a VolumeSnapshot; a volume; `+
+		`or a time, such as 2030-01-02, "2030-01-02 15:04" or 36h (ago)`)
+	f.StringVar(&r.as, "as", "", "give the claim's data to the claim with this name, and leave the application as it is")
+	f.StringVar(&r.node, "node", "", "node for new volumes; default: a node that suits the pods, if possible the former node")
+	f.BoolVar(&r.dataOnly, "data-only", false, "leave the objects as they are")
+	f.BoolVar(&r.dryRun, "dry-run", false, "only show the plan")
+	f.BoolVarP(&r.yes, "yes", "y", false, "do not ask")
+	f.BoolVar(&r.cancel, "cancel", false, "end an unfinished or failed restore, and start its pods on the data as they are")
+	for _, flag := range []string{"to", "as", "node", "data-only"} {
+		cmd.MarkFlagsMutuallyExclusive("cancel", flag)
+	}
+}
+
+func restoreCommand(s *session) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "restore [KIND/NAME]",
+		Short: "Return a namespace, a workload or a claim to a restore point",
+		Long:  "Return a namespace, a workload or a claim to a restore point.\n\n" + aboutRestore,
+		Example: "  # Bring back a deleted namespace, or a deleted claim\n  wherry restore -n gitea\n  wherry restore pvc/photos\n\n" +
+			"  # Return to last night, or undo an update together with its data\n  wherry restore -n gitea --to last-backup\n" +
+			"  wherry restore statefulset/db --to before-update\n\n" +
+			"  # Look at old data beside the present data\n  wherry restore pvc/photos --to 2030-01-02 --as old-photos",
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: cobra.NoFileCompletions,
+	}
+	r := &restoring{console: s.console}
+	r.addFlags(cmd)
+	return s.onConnection(cmd, func(ctx context.Context, conn *grpc.ClientConn, args []string) error {
+		namespace, _, err := s.flags.ToRawKubeConfigLoader().Namespace()
+		if err != nil {
+			return err
+		}
+		return r.runOn(ctx, conn, namespace, args)
+	})
+}
+
+func (c *composeCommands) restore() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "restore [KIND/NAME]",
+		Short: "Return the project to a restore point",
+		Long:  "Return the project to a restore point.\n\n" + aboutRestore,
+		Args:  cobra.MaximumNArgs(1),
+	}
+	r := &restoring{console: c.console}
+	r.addFlags(cmd)
+	cmd.RunE = c.inNamespace(r.runOn)
+	return cmd
+}
+
+func (r *restoring) runOn(ctx context.Context, conn *grpc.ClientConn, namespace string, args []string) error {
+	r.client = wherryv1.NewHistoryClient(conn)
+	r.ask = r.asker()
+	return plainRefusal(r.run(ctx, namespace, args))
+}
+
+func (r *restoring) run(ctx context.Context, namespace string, args []string) error {
+	request, err := r.request(namespace, args, time.Now())
+	if err != nil {
+		return err
+	}
+	if r.cancel {
+		return r.end(ctx, request)
+	}
+	plan, err := r.plan(ctx, request)
+	if choices := choicesIn(err); len(choices) > 0 {
+		if request.Moment, err = r.choose(ctx, r.commandLine(namespace, args), err.Error(), choices); err != nil {
+			return err
+		}
+		plan, err = r.plan(ctx, request)
+	}
+	if err != nil {
+		return err
+	}
+	if err := r.printPlan(namespace, plan); err != nil || r.dryRun {
+		return err
+	}
+	if err := r.confirm(ctx, r.yes || plan.GetRunning(), "Restore?"); err != nil {
+		return err
+	}
+	return r.carryOut(ctx, request, plan)
+}
+
+func (r *restoring) request(namespace string, args []string, now time.Time) (*wherryv1.RestoreRequest, error) {
+	subject, err := parseSubject(args)
+	if err != nil {
+		return nil, err
+	}
+	if r.as != "" && subject.GetKind() != claimKind {
+		return nil, errors.New("--as is only for a claim: name it as pvc/NAME")
+	}
+	request := &wherryv1.RestoreRequest{Namespace: namespace, Subject: subject, DataOnly: r.dataOnly, TargetClaim: r.as, Node: r.node}
+	switch at, err := statefile.ParseTime(r.to, now); {
+	case r.to == "":
+	case err == nil:
+		request.Moment = &wherryv1.RestoreRequest_LatestTime{LatestTime: timestamppb.New(at)}
+	default:
+		request.Moment = &wherryv1.RestoreRequest_Point{Point: r.to}
+	}
+	return request, nil
+}
+
+// commandLine returns the command without --to.
+func (r *restoring) commandLine(namespace string, args []string) string {
+	words := append([]string{"wherry", "-n", namespace, "restore"}, args...)
+	if r.as != "" {
+		words = append(words, "--as", r.as)
+	}
+	if r.node != "" {
+		words = append(words, "--node", r.node)
+	}
+	if r.dataOnly {
+		words = append(words, "--data-only")
+	}
+	if r.dryRun {
+		words = append(words, "--dry-run")
+	}
+	if r.yes {
+		words = append(words, "--yes")
+	}
+	return strings.Join(words, " ")
+}
+
+func (r *restoring) plan(ctx context.Context, request *wherryv1.RestoreRequest) (plan *wherryv1.RestorePlan, err error) {
+	request.ValidateOnly = true
+	stream, err := r.client.Restore(ctx, request)
+	err = receiveAll(stream, err, func(resp *wherryv1.RestoreResponse) error {
+		plan = resp.GetPlan()
+		return nil
+	})
+	return plan, err
+}
+
+// pointName matches the names of points that are safe in a command. A node chooses the names of its volumes.
+var pointName = regexp.MustCompile(`^\w[\w.@-]*$`)
+
+// choicesIn returns the points among which an error asks to choose, with their IDs as the subjects.
+func choicesIn(err error) (choices []apierr.Violation) {
+	for _, v := range apierr.Violations(err) {
+		v.Subject = strings.TrimPrefix(v.Subject, "points/")
+		if v.Type == "CHOICE" && pointName.MatchString(v.Subject) {
+			choices = append(choices, v)
+		}
+	}
+	return choices
+}
+
+// choose returns the point that the user chooses. Without a terminal or a valid answer, its error has the command for each point.
+func (r *restoring) choose(ctx context.Context, command, why string, choices []apierr.Violation) (*wherryv1.RestoreRequest_Point, error) {
+	var menu, commands strings.Builder
+	for i, c := range choices {
+		fmt.Fprintf(&menu, "  %d) %s: %s\n", i+1, c.Subject, oneLine(c.Description))
+		fmt.Fprintf(&commands, "\n  %s --to %s   # %s", command, c.Subject, oneLine(c.Description))
+	}
+	if r.ask != nil && !r.yes {
+		answer, err := r.ask(ctx, fmt.Sprintf("%s\n%sWhich point do you want? ", oneLine(why), &menu))
+		if err != nil {
+			return nil, err
+		}
+		for i, c := range choices {
+			if answer == c.Subject || answer == strconv.Itoa(i+1) {
+				return &wherryv1.RestoreRequest_Point{Point: c.Subject}, nil
+			}
+		}
+	}
+	return nil, fmt.Errorf("%s; name the point to use:%s", oneLine(why), &commands)
+}
+
+func (r *restoring) carryOut(ctx context.Context, request *wherryv1.RestoreRequest, plan *wherryv1.RestorePlan) error {
+	request.ValidateOnly = false
+	request.Etag = plan.GetEtag()
+	var rate byteRate
+	call := func(ctx context.Context, f *follower) error {
+		request.RequestId = f.requestID
+		request.FollowOnly = f.stored || plan.GetRunning()
+		stream, err := r.client.Restore(ctx, request)
+		return receiveAll(stream, err, func(resp *wherryv1.RestoreResponse) error {
+			f.show(resp.GetProgress(), true)
+			if resp.GetTotalBytes() > 0 {
+				f.report.Show(rate.describe(resp.GetRestoredBytes(), resp.GetTotalBytes(), time.Now()))
+			}
+			return nil
+		})
+	}
+	continues := func(err error) error {
+		return fmt.Errorf("the restore continues without this command: `wherry status` reports if it fails, and "+
+			"`wherry -n %s restore --cancel` ends it: %w", request.GetNamespace(), err)
+	}
+	if err := r.follow(ctx, "restore", restoreTimeout, call, continues); err != nil {
+		return err
+	}
+	r.printResult(request, plan)
+	return nil
+}
+
+// end cancels the unfinished and failed restores.
+func (r *restoring) end(ctx context.Context, request *wherryv1.RestoreRequest) error {
+	resp, err := r.client.CancelRestore(ctx,
+		&wherryv1.CancelRestoreRequest{Namespace: request.GetNamespace(), Subject: request.GetSubject(), ValidateOnly: r.dryRun})
+	if err != nil {
+		return err
+	}
+	r.printList("Restored", resp.GetRestoredClaims())
+	r.printList("Not restored", resp.GetUnrestoredClaims())
+	if !r.dryRun {
+		fmt.Fprintln(r.Out, "The restore is cancelled.")
+	}
+	return nil
+}

@@ -1,0 +1,218 @@
+package restoreplan
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
+	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
+	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
+)
+
+// planData adds a step for each copy. Copies on nodes come first, because they decide where the other claims of their pods go.
+func planData(ctx context.Context, p *planner) error {
+	var onNodes, backups []points.Copy
+	for _, c := range p.copies {
+		if c.Form == points.Backup {
+			backups = append(backups, c)
+		} else {
+			onNodes = append(onNodes, c)
+		}
+	}
+	for _, c := range append(onNodes, backups...) {
+		step := restorerecord.Step{Claim: cmp.Or(p.As, c.Claim), Copy: c}
+		step.Copy.Stamp = ""
+		if err := planStep(ctx, p, &step); err != nil {
+			return err
+		}
+		if err := checkStep(ctx, p, step); err != nil {
+			return err
+		}
+		p.future.bind(step.Target)
+		p.plan.Steps = append(p.plan.Steps, step)
+	}
+	return checkRoom(ctx, p)
+}
+
+func planStep(ctx context.Context, p *planner, step *restorerecord.Step) error {
+	switch step.Copy.Form {
+	case points.Backup:
+		return planBackup(ctx, p, step)
+	case points.Snapshot:
+		return planSnapshot(ctx, p, step)
+	default:
+		return planUndelete(ctx, p, step)
+	}
+}
+
+// planBackup completes the step for a backup.
+func planBackup(ctx context.Context, p *planner, step *restorerecord.Step) error {
+	c := step.Copy
+	found, err := p.Repository.FindBackup(ctx, p.Namespace, c.Claim, c.ID)
+	if err != nil {
+		return fmt.Errorf("backup %s of claim %s: %w", c.ID, c.Claim, err)
+	}
+	for _, warning := range found.Warnings {
+		p.ops.Warn("%s", warning)
+	}
+	want := found.Series.Claim.DeepCopy()
+	if step.Claim != c.Claim { // the second claim does not belong to the application, which may delete its claims by their labels
+		want.ObjectMeta = metav1.ObjectMeta{Name: step.Claim}
+	}
+	preferred := c.Node
+	for _, earlier := range p.plan.Steps { // pods that no template describes may need the claims of one node together
+		if earlier.Copy.Node == c.Node {
+			preferred = earlier.Target.Node
+		}
+	}
+	if step.Target, err = p.ops.Target(ctx, want, p.Node, preferred); err != nil {
+		return err
+	}
+	step.Request = claims.Transfer{Kind: claims.Restore, Series: found.Series.Name, Snapshot: c.ID}
+	return step.Target.Fit(c.Bytes)
+}
+
+// planSnapshot completes the step for a snapshot.
+func planSnapshot(ctx context.Context, p *planner, step *restorerecord.Step) error {
+	c := step.Copy
+	if c.Snapshot == "" {
+		return transfers.Refuse(transfers.Missing, "only node %s knows snapshot %s: `wherry volume list -A` shows its "+
+			"VolumeSnapshotContent; create a VolumeSnapshot for that content first", c.Node, c.ID)
+	}
+	data, err := snapshots.Find(p.State, p.Namespace, c.Snapshot)
+	if err != nil {
+		return err
+	}
+	if !rollback.NodeReady(data.Node, p.State.Lookup) {
+		return transfers.Refuse(transfers.NoData, "snapshot %s is on node %s, which is not ready: start that node, or choose another point",
+			c.Snapshot, data.Node)
+	}
+	size := corev1.ResourceList{corev1.ResourceStorage: *data.Quantity()}
+	if step.Target, err = p.ops.Target(ctx, bareClaim(p.Namespace, step.Claim, size), p.Node, data.Node); err != nil {
+		return err
+	}
+	t := &step.Target
+	switch {
+	case t.Volume.UID != "":
+		step.Request = claims.Transfer{Kind: claims.Revert, Content: data.Content}
+		t.Node = data.Node
+		err = data.CheckRevert(t.Volume)
+	case t.Replicate:
+		err = fmt.Errorf("claim %s is replicated, and has no volume yet: delete it, or choose another name with --as", step.Claim)
+	default:
+		step.Request = claims.Transfer{Kind: claims.Clone, Content: data.Content}
+		err = data.Fits(t.Volume)
+	}
+	if err != nil {
+		return transfers.Refuse(transfers.WrongNode, "%w", err)
+	}
+	return nil
+}
+
+// bareClaim returns a claim for data whose former claim is unknown.
+func bareClaim(namespace, name string, size corev1.ResourceList) *corev1.PersistentVolumeClaim {
+	return &corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name},
+		Spec: corev1.PersistentVolumeClaimSpec{
+			AccessModes:      []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
+			StorageClassName: new(claims.LocalClass),
+			Resources:        corev1.VolumeResourceRequirements{Requests: size},
+		},
+	}
+}
+
+// checkStep checks what all kinds of steps have in common.
+func checkStep(ctx context.Context, p *planner, step restorerecord.Step) error {
+	if err := cmp.Or(checkDatabaseGone(p, step.Target.Claim), checkUsers(ctx, p, step), checkTrash(ctx, p, step)); err != nil {
+		return err
+	}
+	request := step.Request
+	request.PartOf = "plan"
+	if _, err := claims.Begin(step.Target.Volume, step.Target.Node, request); err != nil {
+		return transfers.Refuse(transfers.Busy, "claim %s: %w", step.Claim, err)
+	}
+	if p.plan.Namespace != nil { // no quota or policy exists yet
+		return nil
+	}
+	return p.ops.CheckClaim(ctx, step.Target, request)
+}
+
+// checkUsers notes the pods that a step stops, and refuses if one of them would not return.
+func checkUsers(ctx context.Context, p *planner, step restorerecord.Step) error {
+	if !step.Target.Replaces && !step.Request.Evict { // without data, pods are only waiting
+		return nil
+	}
+	for _, workload := range p.workloads() {
+		if u := rollback.RecordOf(workload).Update; u != nil && u.Undoing() && savedobjects.Uses(workload, step.Claim) {
+			return transfers.Refuse(transfers.Busy, "%s is being rolled back: wait for the end, which `wherry status` reports if it is stuck",
+				p.nameOf(workload))
+		}
+	}
+	users, err := p.ops.Users(ctx, step.Claim)
+	if err != nil {
+		return err
+	}
+	users = slices.DeleteFunc(users, func(pod *corev1.Pod) bool { return pod.Spec.NodeName == "" || pod.DeletionTimestamp != nil })
+	noteStops(p, users)
+	return transfers.Movable(step.Claim, users, true)
+}
+
+func noteStops(p *planner, pods []*corev1.Pod) {
+	for _, pod := range pods {
+		if !slices.Contains(p.plan.Stops, pod.Name) {
+			p.plan.Stops = append(p.plan.Stops, pod.Name)
+		}
+	}
+}
+
+// checkTrash refuses a step that could not be undone.
+func checkTrash(ctx context.Context, p *planner, step restorerecord.Step) error {
+	if !step.Target.Replaces {
+		return nil
+	}
+	_, pv, err := p.ops.Local(ctx, step.Claim)
+	if err != nil {
+		return err
+	}
+	why, err := p.ops.WhyNoTrash(ctx, pv)
+	if err != nil || why == "" {
+		return err
+	}
+	return transfers.Refuse(transfers.NoRoom, "the present data of claim %s would be lost, because node %s does not keep deleted data (%s): "+
+		"choose another name with --as, or delete the claim first", step.Claim, claims.Home(pv), why)
+}
+
+// checkRoom refuses a plan unless each node has room for all the data that move to its trash.
+func checkRoom(ctx context.Context, p *planner) error {
+	needs := map[string]int64{}
+	for _, step := range p.plan.Steps {
+		t := step.Target
+		if !t.Replaces || step.Request.Kind == claims.Undelete { // the new volume has been checked as a whole
+			continue
+		}
+		limited, cancel := context.WithTimeout(ctx, transfers.NodeTimeout)
+		size, _, err := p.Nodes.Measure(limited, t.Node, t.Volume.Name)
+		cancel()
+		if err != nil {
+			return fmt.Errorf("measure claim %s: %w", step.Claim, err)
+		}
+		needs[t.Node] += min(size, claims.Bytes(t.Volume.Spec.Capacity.Storage()))
+	}
+	for _, node := range slices.Sorted(maps.Keys(needs)) {
+		if err := p.ops.CheckNode(ctx, node, transfers.Demand{Bytes: needs[node]}); err != nil {
+			return fmt.Errorf("the present data could not be kept beside the restored data: %w; free space there, or first use "+
+				"`wherry volume move`", err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,131 @@
+package restoreplan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
+)
+
+// sameMoment is how far apart the parts of a point may be without a warning.
+const sameMoment = 2 * time.Minute
+
+// checkMoment says where the result of the plan is not of one moment. If Wherry has chosen the copies, it refuses to create a
+// workload on the data of another version.
+func checkMoment(ctx context.Context, p *planner) error {
+	if p.As != "" {
+		return nil
+	}
+	warnOfTimes(p)
+	for _, workload := range p.workloads() {
+		if !usesRestored(p, workload) && !p.forNamespace() {
+			continue
+		}
+		warnOfOtherData(p, workload)
+		if err := checkVersion(p, workload); err != nil {
+			return err
+		}
+	}
+	return warnOfNodes(ctx, p)
+}
+
+func warnOfTimes(p *planner) {
+	if len(p.copies) == 0 {
+		return
+	}
+	byTime := func(a, b points.Copy) int { return a.Time.Compare(b.Time) }
+	first := slices.MinFunc(p.copies, byTime)
+	last := slices.MaxFunc(p.copies, byTime)
+	apart := last.Time.Sub(first.Time)
+	if apart > sameMoment || first.Form != last.Form || first.Batch != last.Batch {
+		p.ops.Warn("the claims are of different moments: %s is %s older than %s", first.Claim, duration.HumanDuration(apart), last.Claim)
+	}
+	if later := p.plan.Source.Time.Sub(last.Time); p.revert && later > sameMoment {
+		p.ops.Warn("the objects are %s newer than the data, and may be of another version", duration.HumanDuration(later))
+	}
+}
+
+// warnOfOtherData names the data of a workload that do not return.
+func warnOfOtherData(p *planner, workload api.Object) {
+	if !usesRestored(p, workload) && !p.hasMoment() {
+		return
+	}
+	for _, claim := range p.kept() {
+		if savedobjects.Uses(workload, claim) {
+			p.ops.Warn("claim %s of %s keeps its present data, which are of a different moment", claim, p.nameOf(workload))
+		}
+	}
+	spec := savedobjects.TemplateOf(workload).Spec
+	for _, v := range spec.Volumes {
+		writes := func(c corev1.Container) bool {
+			return slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == v.Name && !m.ReadOnly })
+		}
+		if v.HostPath != nil && slices.ContainsFunc(spec.Containers, writes) {
+			p.ops.Warn("%s writes to %s on its host, which is in no restore point, and stays as it is", p.nameOf(workload), v.HostPath.Path)
+		}
+	}
+}
+
+// checkVersion compares a workload with the version that last ran on its data.
+func checkVersion(p *planner, workload api.Object) error {
+	name := p.nameOf(workload)
+	created := workload.GetUID() == ""
+	for _, c := range p.copies {
+		if !savedobjects.Uses(workload, c.Claim) {
+			continue
+		}
+		others := claims.OtherImages(c.Images, savedobjects.ImagesOn(c.Claim, workload))
+		mismatch := fmt.Sprintf("%s is of another version than the data of claim %s, which have run with %s",
+			name, c.Claim, strings.Join(others, ", "))
+		switch older := c.Time.Sub(p.plan.Source.Time); {
+		case len(others) > 0 && created && !p.hasMoment():
+			why := "the backup of " + mismatch + " (to keep these data, pass --data-only, and apply your manifests)"
+			return &points.Ambiguity{Why: why, Choices: p.History.Candidates()}
+		case len(others) > 0:
+			p.ops.Warn("%s", mismatch)
+		case created && !p.revert && older > 0:
+			p.ops.Warn("%s is %s older than the data of claim %s, and may be of an earlier version: --to %s returns both to one moment",
+				name, duration.HumanDuration(older), c.Claim, points.LastBackup)
+		}
+	}
+	if created && keepsData(p, workload) {
+		p.ops.Warn("%s returns from a backup, and may be of an earlier version than the present data of its claims", name)
+	}
+	return nil
+}
+
+// warnOfNodes names the claims whose data return on another node than the other claims of their pods.
+func warnOfNodes(ctx context.Context, p *planner) error {
+	for _, step := range p.plan.Steps {
+		group, err := p.ops.Group(ctx, step.Claim)
+		if _, tooLarge := errors.AsType[*transfers.Refusal](err); tooLarge {
+			continue
+		} else if err != nil {
+			return err
+		}
+		siblings, err := p.ops.Siblings(ctx, group)
+		if err != nil {
+			return err
+		}
+		for _, other := range siblings {
+			if other.Node != step.Target.Node && !claims.Replicated(other.Volume) && rollback.NodeReady(other.Node, p.State.Lookup) {
+				p.ops.Warn("claim %s returns on node %s, but its pods also need claim %s: afterwards run "+
+					"`wherry -n %s volume move %[1]s %[5]s --evict`", step.Claim, step.Target.Node, other.Claim.Name, p.Namespace, other.Node)
+				break
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,243 @@
+package restoreplan
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
+	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
+)
+
+// readObjectsOf reads the objects of a point. Deleted data have none of their own, so missing objects come from the backup before them.
+func readObjectsOf(ctx context.Context, p *planner, point points.Point) error {
+	query := backupcatalog.NamespaceQuery{UID: point.NamespaceUID, LatestID: point.Objects.ID, LatestTime: point.Time()}
+	switch {
+	case !p.withObjects():
+		return nil
+	case point.Objects.Reason == points.BeforeRestore:
+		objects, err := restorerecord.Replaced(p.State, point.Objects.ID)
+		if err != nil {
+			return err
+		}
+		p.plan.Source = restorerecord.Source{Restore: point.Objects.ID, Time: point.Objects.Time}
+		p.revert = true
+		return selectObjects(p, objects)
+	case point.Objects.ID != "":
+		err := readObjects(ctx, p, query)
+		p.revert = p.plan.Source.Backup == point.Objects.ID
+		return err
+	case point.Reason == points.Deleted, point.NamespaceUID != p.History.Namespace:
+		return readObjects(ctx, p, query)
+	default:
+		return nil
+	}
+}
+
+// readObjects reads the objects from a backup of the state, if the request asks for objects and a backup has the namespace.
+func readObjects(ctx context.Context, p *planner, query backupcatalog.NamespaceQuery) error {
+	if !p.withObjects() || p.Repository == nil {
+		return nil
+	}
+	query.Name = p.Namespace
+	found, err := p.Repository.ReadNamespace(ctx, query)
+	if errors.Is(err, apierr.ErrNotFound) {
+		p.ops.Warn("no backup has the objects of namespace %s", p.Namespace)
+		return nil
+	}
+	if err != nil {
+		return transfers.Refuse(transfers.NoData, "%w; --data-only restores the claims without the objects", err)
+	}
+	for _, resource := range found.Unserved {
+		p.ops.Warn("%s are left out: install their CustomResourceDefinition, and run `wherry -n %s restore`", resource, p.Namespace)
+	}
+	p.plan.Source = restorerecord.Source{Backup: found.ID, Time: found.Time}
+	return selectObjects(p, found.Objects)
+}
+
+// selectObjects keeps the objects that belong to the subject. For a workload, these are the workload and its configuration.
+func selectObjects(p *planner, objects []api.Object) (err error) {
+	p.saved, err = savedobjects.Select(p.State.Codec().Kinds(), objects)
+	if err != nil || p.forNamespace() {
+		return err
+	}
+	workload := p.State.Lookup(p.Subject)
+	if i := slices.IndexFunc(p.saved, func(o savedobjects.Object) bool { return o.Key() == p.Subject }); i >= 0 {
+		workload = p.saved[i].Saved
+	}
+	p.saved = slices.DeleteFunc(p.saved, func(o savedobjects.Object) bool {
+		return o.Key() != p.Subject && !savedobjects.Reads(workload, o.Key())
+	})
+	return nil
+}
+
+func savedClaims(p *planner) []*corev1.PersistentVolumeClaim {
+	var all []*corev1.PersistentVolumeClaim
+	for _, o := range p.saved {
+		if claim, ok := o.Saved.(*corev1.PersistentVolumeClaim); ok {
+			all = append(all, claim)
+		}
+	}
+	return all
+}
+
+// planObjects plans the creation of the missing objects, and the return of templates and configuration.
+func planObjects(ctx context.Context, p *planner) error {
+	var existing []savedobjects.Object
+	for _, o := range p.saved {
+		present := p.State.Lookup(o.Key())
+		if present != nil && !isIncomplete(o, present) {
+			existing = append(existing, o)
+		} else if err := planCreation(ctx, p, o); err != nil {
+			return err
+		}
+	}
+	// Workloads come first, because the restored templates say which configuration belongs to the data.
+	for _, o := range slices.Backward(existing) {
+		if err := planUpdate(ctx, p, o); err != nil {
+			return err
+		}
+	}
+	slices.Reverse(p.plan.Update)
+	if len(p.plan.Create)+len(p.plan.Update) == 0 {
+		p.plan.Source = restorerecord.Source{}
+	}
+	return nil
+}
+
+// isIncomplete reports whether a controller has created an object anew, without some of its saved fields.
+func isIncomplete(o savedobjects.Object, present api.Object) bool {
+	if !o.IsDefaultAccount() {
+		return false
+	}
+	next, err := o.Completed(present)
+	return err != nil || next != nil // the restore reports the error
+}
+
+// wasLost reports whether the saved objects are from another namespace than the present one.
+func wasLost(p *planner) bool {
+	namespace, saved := p.saved[0].Saved.(*corev1.Namespace)
+	return saved && namespace.UID != p.History.Namespace
+}
+
+func planCreation(ctx context.Context, p *planner, o savedobjects.Object) error {
+	obj, err := o.New()
+	if err != nil {
+		return err
+	}
+	ref := restorerecord.Ref{Key: o.Key(), Name: o.String()}
+	switch saved := o.Saved.(type) {
+	case *corev1.Namespace:
+		p.plan.Namespace = obj.(*corev1.Namespace)
+	case *rbacv1.RoleBinding, *rbacv1.Role:
+		if !wasLost(p) { // somebody may have revoked these rights on purpose
+			p.ops.Warn("%v is left out, because rights return only to a namespace that was lost", o)
+			return nil
+		}
+	case *corev1.PersistentVolumeClaim:
+		if p.restores(saved.Name) || slices.Contains(p.omitted, saved.Name) {
+			return nil
+		}
+		if ref.Volume, err = retainedVolume(ctx, p, saved); err != nil {
+			return err
+		}
+	default:
+		p.future.planned[o.Key()] = obj
+	}
+	p.plan.Create = append(p.plan.Create, ref)
+	return nil
+}
+
+// retainedVolume returns the volume to which a claim without a copy returns, or "" if the claim begins empty.
+func retainedVolume(ctx context.Context, p *planner, claim *corev1.PersistentVolumeClaim) (string, error) {
+	pv, err := claims.VolumeOf(claim, func(name string) (*corev1.PersistentVolume, error) { return p.ops.Volume(ctx, name) })
+	switch {
+	case err != nil && !lacksVolume(err):
+		return "", err
+	case err == nil && transfers.IsReleased(pv):
+		return pv.Name, nil
+	case claims.Bound(claim) && len(p.History.Silent) > 0:
+		return "", errNoPoint(p, "no copy of claim "+claim.Name)
+	default:
+		p.ops.Warn("claim %s has no copy, and gets an empty volume", claim.Name)
+		return "", nil
+	}
+}
+
+// keepsData reports whether a workload uses claims, and none of them returns. An earlier version might not understand their data.
+func keepsData(p *planner, workload api.Object) bool {
+	uses := func(claim string) bool { return savedobjects.Uses(workload, claim) }
+	return slices.ContainsFunc(p.kept(), uses) && !usesRestored(p, workload)
+}
+
+func usesRestored(p *planner, workload api.Object) bool {
+	return slices.ContainsFunc(p.copies, func(c points.Copy) bool { return savedobjects.Uses(workload, c.Claim) })
+}
+
+// planUpdate plans the return of a workload's template, or of the configuration that workloads read.
+func planUpdate(ctx context.Context, p *planner, o savedobjects.Object) error {
+	present := p.State.Lookup(o.Key())
+	next := o.Reverted(present)
+	if next == nil {
+		return nil
+	}
+	workloads := []api.Object{next}
+	if savedobjects.TemplateOf(next) == nil {
+		workloads = slices.DeleteFunc(p.workloads(), func(w api.Object) bool { return !savedobjects.Reads(w, o.Key()) })
+	}
+	switch {
+	case len(workloads) == 0:
+		return nil
+	case !p.revert:
+		// A tool that has created the application again may have generated passwords that the data do not know.
+		if present.GetUID() != o.Saved.GetUID() && len(p.copies) > 0 {
+			p.ops.Warn("%v was created again, and stays as it is although its backup differs: if you delete it first, it returns too", o)
+		}
+		return nil
+	case slices.ContainsFunc(workloads, func(w api.Object) bool { return keepsData(p, w) }):
+		p.ops.Warn("%v stays as it is, because it belongs to claims that do not return", o)
+		return nil
+	}
+	if w, _ := rollback.Of(present); w.Paused {
+		return transfers.Refuse(transfers.Busy, "%v is paused, so its template cannot return: run `wherry -n %s rollout resume %[1]v`, "+
+			"or pass --data-only", o, p.Namespace)
+	}
+	if err := p.API.CheckUpdate(ctx, next.DeepCopyObject().(api.Object)); err != nil {
+		return transfers.Refuse(transfers.Busy, "%v cannot return: %w; delete it first, or pass --data-only", o, err)
+	}
+	if manager := managerOf(present); manager != "" {
+		p.ops.Warn("%s manages %v, and may undo its restore: make the same change there", manager, o)
+	}
+	p.future.planned[o.Key()] = next
+	p.plan.Update = append(p.plan.Update, restorerecord.Ref{Key: o.Key(), Name: o.String()})
+	return nil
+}
+
+// managerOf returns the tool or the owner that keeps an object as its own source has it, or "".
+func managerOf(obj api.Object) string {
+	if owner := metav1.GetControllerOf(obj); owner != nil {
+		return owner.Kind + " " + owner.Name
+	}
+	for _, entry := range obj.GetManagedFields() {
+		switch entry.Manager {
+		case "kustomize-controller", "helm-controller":
+			return "Flux"
+		case "argocd-controller", "argocd-application-controller":
+			return "Argo CD"
+		case "helm":
+			return "helm"
+		}
+	}
+	return ""
+}

@@ -1,0 +1,193 @@
+// Package restoreplan turns a request for a restore into a plan or a refusal, and changes nothing. Package points chooses the copies;
+// this package adds the objects, and asks the nodes, the repository and admission whether each part can work.
+package restoreplan
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
+	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
+	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
+)
+
+const (
+	claimsResource  = "persistentvolumeclaims"
+	volumesResource = "persistentvolumes"
+)
+
+// Request says what is to return, and to when.
+type Request struct {
+	Namespace string
+	// Subject is a claim or a workload. It is zero for the whole namespace.
+	Subject api.Key
+	// Point or Time selects the point. Without them, only what is missing returns.
+	Point string
+	Time  time.Time
+	// As is the claim that gets the data of the subject, and Node the node for new volumes. Both may be empty.
+	As, Node string
+	DataOnly bool
+}
+
+func (r Request) forClaim() bool     { return r.Subject.Resource == claimsResource }
+func (r Request) forNamespace() bool { return r.Subject.Resource == "" }
+func (r Request) withObjects() bool  { return !r.DataOnly && !r.forClaim() }
+
+// Repository reads the backups. backupscheduler.Scheduler provides it.
+type Repository interface {
+	FindBackup(ctx context.Context, namespace, claim, id string) (backupcatalog.Found, error)
+	ReadNamespace(ctx context.Context, q backupcatalog.NamespaceQuery) (backupcatalog.Namespace, error)
+}
+
+// Nodes asks the nodes about their data. volumedata.Disks provides it.
+type Nodes interface {
+	transfers.Nodes
+	Measure(ctx context.Context, node, volume string) (data, arrived int64, err error)
+}
+
+// Cluster is what a plan is made from.
+type Cluster struct {
+	State   *store.Snapshot
+	History points.History
+	// API makes the dry runs, with the caller's rights.
+	API   transfers.Objects
+	Nodes Nodes
+	// Repository is nil if backups are not configured.
+	Repository Repository
+}
+
+// planner makes one plan.
+type planner struct {
+	Cluster
+	Request
+	// future is the state after the steps so far, and ops works on that state.
+	future *future
+	ops    *transfers.Client
+	// deleted asks the nodes for their deleted volumes, once.
+	deleted func() ([]transfers.Deleted, error)
+
+	// copies are the data that return.
+	copies []points.Copy
+	// saved has the objects that may return. revert means that they are of the point's moment, so existing objects return too.
+	saved  []savedobjects.Object
+	revert bool
+	// omitted has the missing claims that must not be created.
+	omitted []string
+
+	plan restorerecord.Plan
+}
+
+// Make returns the plan for a request. The error is a points.Ambiguity if a person must choose a point.
+func Make(ctx context.Context, c Cluster, r Request) (restorerecord.Plan, error) {
+	p := &planner{Cluster: c, Request: r, future: &future{Objects: c.API, state: c.State, planned: map[api.Key]api.Object{}}}
+	p.plan.NamespaceUID = c.History.Namespace
+	p.ops = &transfers.Client{Objects: p.future, Nodes: c.Nodes, Namespace: r.Namespace, Report: warnings{&p.plan}, ValidateOnly: true}
+	p.deleted = sync.OnceValues(func() ([]transfers.Deleted, error) {
+		all, _, err := p.ops.Deleted(ctx, "", "")
+		return all, err
+	})
+	if err := p.make(ctx); err != nil {
+		return restorerecord.Plan{}, err
+	}
+	return p.plan, nil
+}
+
+func (p *planner) make(ctx context.Context) error {
+	if namespace := p.State.Lookup(api.Key{Resource: "namespaces", Name: p.Namespace}); isDeleting(namespace) {
+		return transfers.Refuse(transfers.Busy, "namespace %s is being deleted: repeat the command when it is gone", p.Namespace)
+	}
+	if err := choose(ctx, p); err != nil || p.plan.Undo != "" {
+		return err
+	}
+	if err := omitReplicas(ctx, p); err != nil {
+		return err
+	}
+	if err := planObjects(ctx, p); err != nil {
+		return err
+	}
+	if len(p.copies)+len(p.plan.Create)+len(p.plan.Update) == 0 {
+		return errNothingToDo(p)
+	}
+	if p.History.Namespace == "" && p.plan.Namespace == nil {
+		return transfers.Refuse(transfers.Missing, "namespace %s does not exist: apply its manifest, or run "+
+			"`wherry create namespace %[1]s`, and repeat the command", p.Namespace)
+	}
+	if err := planData(ctx, p); err != nil {
+		return err
+	}
+	return checkMoment(ctx, p)
+}
+
+func isDeleting(obj api.Object) bool { return obj != nil && obj.GetDeletionTimestamp() != nil }
+
+// hasMoment reports whether a person has chosen the point.
+func (p *planner) hasMoment() bool { return p.Point != "" || !p.Time.IsZero() }
+
+// restores reports whether a claim's data return.
+func (p *planner) restores(claim string) bool {
+	return slices.ContainsFunc(p.copies, func(c points.Copy) bool { return c.Claim == claim })
+}
+
+// exists reports whether the namespace has a claim now.
+func (p *planner) exists(claim string) bool { return p.History.Claims[claim] != "" }
+
+// kept returns the present claims whose data do not return.
+func (p *planner) kept() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.History.Claims)), p.restores)
+}
+
+// workloads returns the workloads and the pods without a controller, as they are after the steps so far.
+func (p *planner) workloads() []api.Object {
+	var all []api.Object
+	for _, resource := range []string{"deployments.apps", "statefulsets.apps", "daemonsets.apps", "cronjobs.batch", "pods"} {
+		for _, obj := range p.future.list(resource, p.Namespace) {
+			if resource != "pods" || metav1.GetControllerOf(obj) == nil {
+				all = append(all, obj)
+			}
+		}
+	}
+	return all
+}
+
+// nameOf returns an object as KIND/NAME.
+func (p *planner) nameOf(obj api.Object) string {
+	kind, _ := p.State.Codec().Kinds().Of(obj)
+	return strings.ToLower(kind.Kind) + "/" + obj.GetName()
+}
+
+// maxWarnings limits the warnings of a plan, and maxWarning the bytes of each.
+const (
+	maxWarnings = 200
+	maxWarning  = 1000
+)
+
+// warnings implements transfers.Reporter for a plan.
+type warnings struct{ plan *restorerecord.Plan }
+
+// Warn implements transfers.Reporter.
+func (w warnings) Warn(warning string) {
+	warning = messages.ShortenBytes(warning, maxWarning)
+	if len(w.plan.Warnings) == maxWarnings {
+		warning = "further warnings are left out: restore one workload at a time to see them"
+	}
+	if !slices.Contains(w.plan.Warnings, warning) && len(w.plan.Warnings) <= maxWarnings {
+		w.plan.Warnings = append(w.plan.Warnings, warning)
+	}
+}
+
+// Retry implements transfers.Reporter. A plan waits for nothing.
+func (warnings) Retry(string) {}
+
+// Show implements transfers.Reporter.
+func (warnings) Show(string) {}

@@ -1,0 +1,149 @@
+package restoreplan
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
+)
+
+// planUndelete completes the step for a volume that a node has in its trash, or retains.
+func planUndelete(ctx context.Context, p *planner, step *restorerecord.Step) error {
+	data, err := deletedData(ctx, p, step.Copy)
+	if err != nil {
+		return err
+	}
+	if p.Node != "" && p.Node != data.Node {
+		p.ops.Warn("claim %s goes to node %s, which has its data: `wherry volume move` can move it afterwards", step.Claim, data.Node)
+	}
+	step.Request = claims.Transfer{Kind: claims.Undelete, Trash: !data.Retained()}
+	present, pv, err := p.ops.Local(ctx, step.Claim)
+	if err != nil && !lacksVolume(err) {
+		return err
+	}
+	if pv != nil && pv.Name == data.Name {
+		// A restored state may still have the claim, or may have forgotten its move. Data on its present node are then retained.
+		step.Target = transfers.Target{Claim: present, Volume: pv, Node: data.Node}
+		step.Request.Evict = claims.Home(pv) != data.Node
+		return nil
+	}
+	if other, err := p.ops.Volume(ctx, data.Name); err == nil && !data.Released && !transfers.AwaitsOnlyReplicas(other) {
+		return transfers.Refuse(transfers.Busy, "the name %s is in use on node %s: `wherry volume purge -n NAMESPACE %[1]s@%[3]s` "+
+			"moves retained data to the trash, where they get a name of their own", data.Name, claims.Home(other), data.Node)
+	}
+	step.Target = transfers.Target{Claim: claimFor(data, p.Namespace, step.Claim), Node: data.Node}
+	if present != nil {
+		if err := planReplacement(ctx, p, step, present); err != nil {
+			return err
+		}
+	}
+	t := &step.Target
+	t.Claim.Spec.VolumeName = data.Name
+	t.Replicate = pv != nil && claims.Replicated(pv) // a replicated claim stays replicated with its new data
+	if data.Released {
+		t.Volume = &data.PersistentVolume
+		return nil
+	}
+	if err := planVolume(ctx, p, t, data); err != nil {
+		return err
+	}
+	return checkUndeletedRoom(ctx, p, *t, data, pv)
+}
+
+// deletedData returns the node's description of a copy.
+func deletedData(ctx context.Context, p *planner, c points.Copy) (*transfers.Deleted, error) {
+	all, err := p.deleted()
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(all, func(d transfers.Deleted) bool {
+		return d.Name == c.Handle && d.Node == c.Node && d.Retained() == (c.Form == points.Volume)
+	})
+	if i < 0 {
+		return nil, transfers.Refuse(transfers.NoData, "node %s does not offer volume %s of claim %s now: try again, or choose another point",
+			c.Node, c.Handle, c.Claim)
+	}
+	data := &all[i]
+	if !data.Released || !metav1.HasAnnotation(data.ObjectMeta, claims.HasData) {
+		return data, nil
+	}
+	if err := p.ops.Look(ctx, data.Node, data.Name); err != nil && !apierrors.IsConflict(err) { // no node has listed these data
+		return nil, transfers.Refuse(transfers.NoData, "the data of the retained volume %s are not available: %w; choose another point",
+			data.Name, err)
+	}
+	return data, nil
+}
+
+// claimFor returns the claim that the data had, or a bare claim that fits them if the name is another.
+func claimFor(data *transfers.Deleted, namespace, name string) *corev1.PersistentVolumeClaim {
+	former := claims.TemplateOf(&data.PersistentVolume)
+	if former != nil && former.Namespace == namespace && former.Name == name {
+		return former
+	}
+	claim := bareClaim(namespace, name, data.Spec.Capacity)
+	claim.Spec.VolumeMode = data.Spec.VolumeMode
+	if len(data.Spec.AccessModes) > 0 { // otherwise the description on the disk is lost
+		claim.Spec.AccessModes = data.Spec.AccessModes
+		claim.Spec.StorageClassName = new(data.Spec.StorageClassName)
+	}
+	return claim
+}
+
+// planReplacement lets an undelete replace a claim by a copy of that claim.
+func planReplacement(ctx context.Context, p *planner, step *restorerecord.Step, present *corev1.PersistentVolumeClaim) (err error) {
+	if claims.ForPod(present) {
+		return transfers.Refuse(transfers.ClaimEnds, "claim %s ends with its pod: choose another name", present.Name)
+	}
+	step.Target.Claim = claims.Template(present)
+	step.Target.Claim.OwnerReferences = present.OwnerReferences
+	step.Request.Replaces = present.UID
+	step.Request.Evict = true // also a pod that comes from now on must not stay with the replaced volume
+	step.Target.Replaces, err = hasData(ctx, p, present.Name)
+	return err
+}
+
+// planVolume gives a target a new volume for deleted data.
+func planVolume(ctx context.Context, p *planner, t *transfers.Target, data *transfers.Deleted) error {
+	class, err := p.ops.LocalClass(ctx, t.Claim)
+	if err != nil {
+		return err
+	}
+	t.Volume = claims.LocalVolume(data.Name, t.Claim, class, data.Node)
+	t.Volume.Spec.Capacity = data.Spec.Capacity // the claim may request more than its volume ever had
+	if isRetained(&data.PersistentVolume) {
+		t.Volume.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
+	}
+	_, name := data.Claim()
+	wasReplicated := metav1.HasAnnotation(data.ObjectMeta, claims.WasReplicated) || strings.HasSuffix(name, claims.ReplicaSuffix)
+	t.Replicate = t.Replicate || claims.Replicates(class) || wasReplicated
+	return nil
+}
+
+func isRetained(pv *corev1.PersistentVolume) bool {
+	return pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
+}
+
+// checkUndeletedRoom checks the space that the trash has released. Without that space, the data are still safer outside the trash,
+// unless they replace a volume on which pods can run. former may be nil.
+func checkUndeletedRoom(ctx context.Context, p *planner, t transfers.Target, data *transfers.Deleted, former *corev1.PersistentVolume) error {
+	need := transfers.Demand{Bytes: t.Volume.Spec.Capacity.Storage().Value(), Undeletes: data.Name}
+	noRoom := p.ops.CheckNode(ctx, data.Node, need)
+	switch {
+	case noRoom == nil:
+	case t.Replaces && claims.Home(former) == data.Node && !isRetained(former): // the node protects them
+		return fmt.Errorf("the claim's pods could not start, because the node has no room for both volumes: %w; "+
+			"free space there, or first use `wherry volume move %s NODE`", noRoom, t.Claim.Name)
+	case !data.Retained():
+		p.ops.Warn("pods may be unable to mount the claim: %v; free space there, or use `wherry volume move %s NODE`", noRoom, t.Claim.Name)
+	}
+	return nil
+}

@@ -1,0 +1,101 @@
+package restorer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
+)
+
+// transfer requests the transfers of all claims, and follows them to their end.
+func (a *attempt) transfer(ctx context.Context) error {
+	var problems error
+	var failures []string
+	ended := true
+	for i := range a.Plan.Steps {
+		step := &a.Plan.Steps[i]
+		if err := a.follow(ctx, step); err != nil {
+			problems = errors.Join(problems, fmt.Errorf("claim %s: %w", step.Claim, err))
+		}
+		if step.Failure != "" {
+			step.Replaced = ""
+			failures = append(failures, "claim "+step.Claim+": "+step.Failure)
+		}
+		ended = ended && step.Ended()
+		a.Mixed = a.Mixed || step.Done
+	}
+	switch {
+	case !ended:
+		return problems
+	case len(failures) > 0:
+		a.end(restorerecord.Failed, strings.Join(failures, "; "))
+	default:
+		a.enter(restorerecord.Writing)
+	}
+	return nil
+}
+
+// follow requests the transfer of a step, or notes its result. It returns the problem that delays the transfer.
+func (a *attempt) follow(ctx context.Context, step *restorerecord.Step) error {
+	if step.Ended() {
+		return nil
+	}
+	v := a.volume(step.Target.Volume.Name)
+	if v != nil && claims.TransferOf(v).PartOf == a.ID { // also if a leader has died before it could record that
+		step.Transfer = transfers.Ref{Volume: v.Name, ID: claims.TransferOf(v).ID}
+	}
+	if step.Transfer.ID == "" {
+		return a.submit(ctx, step)
+	}
+	if v == nil {
+		step.Failure = transfers.ErrRemoved.Error()
+		return nil
+	}
+	t := claims.TransferOf(v)
+	switch ended, err := step.Transfer.Outcome(t); {
+	case errors.Is(err, transfers.ErrGivenUp):
+		step.Failure = cmp.Or(t.Problem, err.Error())
+	case err != nil:
+		step.Failure = err.Error()
+	case ended:
+		step.Done = true
+	case t.Problem != "":
+		return errors.New(t.Problem)
+	}
+	return nil
+}
+
+func (a *attempt) submit(ctx context.Context, step *restorerecord.Step) (err error) {
+	request := step.Request
+	request.PartOf = a.ID
+	ops := &transfers.Client{Objects: a.write, Namespace: a.namespace}
+	step.Transfer, err = ops.Submit(ctx, step.Target, request)
+	if err != nil && isFinal(err) {
+		step.Failure = messages.ShortenBytes(err.Error(), maxProblem)
+		return nil
+	}
+	return err
+}
+
+// cancel gives up the unfinished transfers. An undelete goes on, because it may have deleted its claim already.
+func (a *attempt) cancel(ctx context.Context) error {
+	for _, step := range a.Plan.Steps {
+		v := a.volume(step.Target.Volume.Name)
+		if v == nil {
+			continue
+		}
+		if t := claims.TransferOf(v); t.PartOf == a.ID && t.Active() && t.Kind != claims.Undelete {
+			if _, err := a.write.Update(ctx, claims.GiveUp(v, restorerecord.Cancelled)); err != nil {
+				return err
+			}
+		}
+	}
+	a.end(restorerecord.Dismissed, restorerecord.Cancelled)
+	return nil
+}

@@ -1,0 +1,146 @@
+package restorerecord
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cluster/record"
+	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
+)
+
+const (
+	// maxOpen and maxClosed limit the restores of a namespace.
+	maxOpen   = 16
+	maxClosed = 32
+	// maxBytes limits a record to which a restore is added.
+	maxBytes = 2 << 20
+)
+
+// Log has the restores of a namespace, the oldest first.
+type Log struct {
+	Namespace string
+	Restores  []*Restore
+
+	revision uint64
+}
+
+// Load returns a private copy of a namespace's log.
+func Load(snap *store.Snapshot, namespace string) (*Log, error) {
+	restores, revision, err := record.Read[[]*Restore](snap, api.Key{Resource: Resource, Name: namespace})
+	return &Log{Namespace: namespace, Restores: restores, revision: revision}, err
+}
+
+// Save stores the log, together with further changes. It fails with ErrConflict if the log has changed since Load.
+func (l *Log) Save(ctx context.Context, st store.Store, more ...store.Change) error {
+	key := api.Key{Resource: Resource, Name: l.Namespace}
+	unchanged := store.Cond{Absent: l.revision == 0, Revision: l.revision}
+	change, err := record.Put(key, l.Restores, unchanged)
+	if err != nil {
+		return err
+	}
+	if len(l.Restores) == 0 {
+		change = store.Change{Op: store.Delete, Key: key, If: unchanged}
+	}
+	_, err = st.Commit(ctx, store.Command{Changes: append(more, change)})
+	if _, conflict := errors.AsType[*store.CompareError](err); conflict {
+		return apierr.Conflict("restores", l.Namespace, err)
+	}
+	return err
+}
+
+// Find returns the newest restore that matches, or nil.
+func (l *Log) Find(match func(*Restore) bool) *Restore {
+	for _, r := range slices.Backward(l.Restores) {
+		if match(r) {
+			return r
+		}
+	}
+	return nil
+}
+
+// Fences reports whether a restore keeps pods from starting on a volume.
+func (l *Log) Fences(v *corev1.PersistentVolume) bool {
+	return l.Find(func(r *Restore) bool { return slices.Contains(r.Fences(), v.Spec.ClaimRef.Name) }) != nil
+}
+
+// Misfenced returns the namespace's local volumes whose fence is missing or obsolete.
+func (l *Log) Misfenced(snap *store.Snapshot) ([]*corev1.PersistentVolume, error) {
+	all, err := store.List[*corev1.PersistentVolume](snap, "persistentvolumes", "")
+	return slices.DeleteFunc(all, func(v *corev1.PersistentVolume) bool {
+		ref := v.Spec.ClaimRef
+		return ref == nil || ref.Namespace != l.Namespace || claims.LocalNode(v) == "" || claims.Fenced(v) == l.Fences(v)
+	}), err
+}
+
+// Add adds a restore. It replaces the failed and stuck restores of the same claims or objects, and takes their fences over, so that
+// no pod starts in between. After an error the log must not be saved.
+func (l *Log) Add(next *Restore) error {
+	open := 0
+	for _, r := range l.Restores {
+		switch {
+		case r.Closed():
+		case !r.overlaps(next.Plan):
+			open++
+		case r.Running() && r.Problem == "":
+			return transfers.Refuse(transfers.Busy, "another restore of these claims or objects is running: wait for its end, or run "+
+				"`wherry -n %s restore --cancel`", l.Namespace)
+		default:
+			next.succeed(r)
+		}
+	}
+	text, err := json.Marshal(append(slices.Clone(l.Restores), next))
+	switch {
+	case err != nil:
+		return err
+	case open >= maxOpen:
+		return transfers.Refuse(transfers.Busy, "namespace %s has %d unfinished restores: wait for their end, or run "+
+			"`wherry -n %[1]s restore --cancel`", l.Namespace, open)
+	case len(text) > maxBytes:
+		return transfers.Refuse(transfers.Busy, "the restore has too many claims: restore some of them by their names first")
+	}
+	l.Restores = append(l.Restores, next)
+	return nil
+}
+
+// succeed makes r take the place of an unfinished restore.
+func (r *Restore) succeed(former *Restore) {
+	for _, claim := range former.Fences() {
+		if !slices.Contains(r.Claims(), claim) {
+			r.Inherited = append(r.Inherited, claim)
+			r.Plan.Warnings = append(r.Plan.Warnings, "claim "+claim+" stays as an unfinished restore has left it")
+		}
+	}
+	r.Mixed = r.Mixed || former.Mixed
+	former.Enter(Dismissed, r.Began)
+	former.Problem = "another restore has replaced it"
+}
+
+// Expire removes the closed restores whose replaced data have left the trash, and the oldest beyond a limit. It returns the changes
+// that remove their objects.
+func (l *Log) Expire(snap *store.Snapshot, now time.Time) (changes []store.Change) {
+	closed := 0
+	for i, r := range slices.Backward(slices.Clone(l.Restores)) {
+		isSource := l.Find(func(other *Restore) bool { return other.Running() && other.Plan.Source.Restore == r.ID }) != nil
+		if !r.Closed() || isSource {
+			continue
+		}
+		closed++
+		if closed <= maxClosed && now.Sub(r.Since) < claims.KeepDeleted {
+			continue
+		}
+		l.Restores = slices.Delete(l.Restores, i, i+1)
+		for stored := range snap.Scan(replacedResource, r.ID, api.Key{}) {
+			changes = append(changes, store.Change{Op: store.Delete, Key: stored.Key})
+		}
+	}
+	return changes
+}

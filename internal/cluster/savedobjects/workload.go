@@ -1,0 +1,75 @@
+package savedobjects
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+)
+
+// TemplateOf returns a pointer to the template of a workload, or nil for other objects. For a pod it returns a shallow copy.
+func TemplateOf(obj api.Object) *corev1.PodTemplateSpec {
+	switch w := obj.(type) {
+	case *corev1.Pod:
+		return &corev1.PodTemplateSpec{Spec: w.Spec}
+	case *appsv1.Deployment:
+		return &w.Spec.Template
+	case *appsv1.StatefulSet:
+		return &w.Spec.Template
+	case *appsv1.DaemonSet:
+		return &w.Spec.Template
+	case *batchv1.Job:
+		return &w.Spec.Template
+	case *batchv1.CronJob:
+		return &w.Spec.JobTemplate.Spec.Template
+	default:
+		return nil
+	}
+}
+
+// podOn returns a pod of a workload, which has a volume for the claim if any of the workload's pods has.
+func podOn(workload api.Object, claim string) *corev1.Pod {
+	pod := &corev1.Pod{}
+	if template := TemplateOf(workload); template != nil {
+		pod.Spec = template.Spec
+	}
+	set, stateful := workload.(*appsv1.StatefulSet)
+	if !stateful {
+		return pod
+	}
+	for _, template := range set.Spec.VolumeClaimTemplates {
+		ordinal, derived := strings.CutPrefix(claim, template.Name+"-"+set.Name+"-")
+		if _, err := strconv.ParseUint(ordinal, 10, 32); derived && err == nil {
+			source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
+			pod.Spec.Volumes = append(slices.Clone(pod.Spec.Volumes), corev1.Volume{Name: template.Name, VolumeSource: source})
+		}
+	}
+	return pod
+}
+
+// Uses reports whether an object is a workload whose pods use a claim.
+func Uses(workload api.Object, claim string) bool {
+	return slices.ContainsFunc(podOn(workload, claim).Spec.Volumes, func(v corev1.Volume) bool {
+		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim
+	})
+}
+
+// ImagesOn is claims.ImagesOn for the pods of a workload.
+func ImagesOn(claim string, workload api.Object) []string {
+	return claims.ImagesOn(claim, podOn(workload, claim))
+}
+
+// Reads reports whether an object is a workload whose containers read a ConfigMap or a Secret.
+func Reads(workload api.Object, config api.Key) bool {
+	template := TemplateOf(workload)
+	return template != nil && slices.ContainsFunc(podspec.ConfigSources(&template.Spec), func(s podspec.ConfigSource) bool {
+		return s.Resource == config.Resource && s.Name == config.Name
+	})
+}
