@@ -71,18 +71,14 @@ func (c *catalog) nodes() []string {
 	return names
 }
 
-// add adds a node's verified copies, as far as they belong to the namespace. The data that one restore has replaced are one point,
-// however long that restore took.
+// add adds a node's verified copies, as far as they belong to the namespace.
 func (c *catalog) add(copies []points.Copy) {
 	for _, found := range copies {
 		if found.Namespace != c.namespace {
 			continue
 		}
-		replaced := func(step restorerecord.Step) bool { return step.Replaced == found.Stamp }
-		by := c.restores.Find(func(r *restorerecord.Restore) bool { return slices.ContainsFunc(r.Plan.Steps, replaced) })
-		if by != nil && found.Reason == points.BeforeRestore {
-			found.Batch = by.ID
-			found.Time = by.Began
+		if found.Reason == points.BeforeRestore {
+			found = c.restores.Place(found)
 		}
 		c.onNodes = append(c.onNodes, found)
 	}
@@ -97,6 +93,7 @@ func (c *catalog) history(subject api.Key) (points.History, error) {
 	h := points.History{Points: c.withObjectsAlone(c.withReplacedObjects(all)), Claims: map[string]types.UID{}}
 	if c.present != nil {
 		h.Namespace = c.present.GetUID()
+		h.Predecessor, _ = c.restores.Predecessor(h.Namespace)
 	}
 	present, err := store.List[*corev1.PersistentVolumeClaim](c.snap, claimsResource, c.namespace)
 	if err != nil {

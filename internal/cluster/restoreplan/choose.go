@@ -9,11 +9,11 @@ import (
 	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
@@ -129,7 +129,7 @@ func deletedPoints(p *planner, match func(*transfers.Deleted) bool) ([]points.Po
 
 // chooseMissing selects the newest copy of each claim that lacks its data, and the newest objects.
 func chooseMissing(ctx context.Context, p *planner) error {
-	if err := readObjects(ctx, p, backupcatalog.NamespaceQuery{UID: p.History.Namespace}); err != nil {
+	if err := readNewestObjects(ctx, p); err != nil {
 		return err
 	}
 	for _, claim := range wantedClaims(p) {
@@ -141,6 +141,9 @@ func chooseMissing(ctx context.Context, p *planner) error {
 		}
 		c, err := p.History.Latest(claim)
 		if errors.Is(err, points.ErrNoPoint) {
+			if _, pv, err := p.ops.Local(ctx, claim); err == nil && metav1.HasAnnotation(pv.ObjectMeta, claims.HasData) {
+				p.ops.Warn("claim %s has lost its data, and has no restore point", claim)
+			}
 			continue
 		}
 		if err != nil {
@@ -168,19 +171,24 @@ func checkOneNamespace(p *planner) error {
 	return nil
 }
 
-// wantedClaims returns the claims with copies that belong to the subject. A namespace does not get a claim back that was deleted
+// wantedClaims returns the claims that belong to the subject. A namespace does not get a claim back that was deleted
 // before its last backup, and that no workload uses.
 func wantedClaims(p *planner) []string {
 	wanted := map[string]bool{}
 	for _, claim := range savedClaims(p) {
 		wanted[claim.Name] = true
 	}
+	for claim := range p.History.Claims {
+		if p.forNamespace() || p.History.Wanted(claim) {
+			wanted[claim] = true
+		}
+	}
 	workloads := p.workloads()
 	for _, point := range p.History.Candidates() {
 		for _, c := range point.Copies {
 			used := slices.ContainsFunc(workloads, func(w api.Object) bool { return savedobjects.Uses(w, c.Claim) })
 			deletedSince := c.Reason == points.Deleted && c.Time.After(p.plan.Source.Time)
-			wanted[c.Claim] = wanted[c.Claim] || !p.forNamespace() || p.exists(c.Claim) || used || deletedSince
+			wanted[c.Claim] = wanted[c.Claim] || !p.forNamespace() || used || deletedSince
 		}
 	}
 	var names []string
@@ -230,8 +238,13 @@ func hasData(ctx context.Context, p *planner, name string) (bool, error) {
 	}
 	node := claims.Home(pv)
 	removed, err := p.ops.Lost(ctx, node)
-	if err != nil || removed || slices.Contains(p.History.Silent, node) {
-		return !removed, err
+	if err != nil || removed {
+		return false, err
+	}
+	if slices.Contains(p.History.Silent, node) {
+		p.ops.Warn("claim %s is on node %s, which does not answer: if that machine is lost for good, run "+
+			"`wherry cluster nodes remove %[2]s` first", name, node)
+		return true, nil
 	}
 	return !apierrors.IsNotFound(p.ops.Look(ctx, node, pv.Name)), nil
 }
@@ -248,7 +261,8 @@ func errNothingToDo(p *planner) error {
 			historyCommand(p))
 	}
 	if choices := p.History.Candidates(); len(choices) > 0 {
-		return &points.Ambiguity{Why: "nothing is missing, and a restore replaces data only for a point that you name", Choices: choices}
+		why := append(p.plan.Warnings, "nothing is missing that could return, and a restore replaces data only for a point that you name")
+		return &points.Ambiguity{Why: strings.Join(why, "; "), Choices: choices}
 	}
 	unsigned, err := deletedPoints(p, func(d *transfers.Deleted) bool {
 		namespace, claim := d.Claim()

@@ -45,13 +45,35 @@ func readObjectsOf(ctx context.Context, p *planner, point points.Point) error {
 	}
 }
 
+// readNewestObjects reads the newest objects of the namespace. The restore of a lost namespace can be repeated, so the objects of
+// that namespace count until they have all returned, and have a new backup.
+func readNewestObjects(ctx context.Context, p *planner) error {
+	log, err := restorerecord.Load(p.State, p.Namespace)
+	if err != nil {
+		return err
+	}
+	present := backupcatalog.NamespaceQuery{UID: p.History.Namespace}
+	switch predecessor, complete := log.Predecessor(p.History.Namespace); {
+	case predecessor == "":
+		return readObjects(ctx, p, present)
+	case complete:
+		return readObjects(ctx, p, present, backupcatalog.NamespaceQuery{UID: predecessor})
+	default:
+		return readObjects(ctx, p, backupcatalog.NamespaceQuery{UID: predecessor})
+	}
+}
+
 // readObjects reads the objects from a backup of the state, if the request asks for objects and a backup has the namespace.
-func readObjects(ctx context.Context, p *planner, query backupcatalog.NamespaceQuery) error {
+// The fallbacks apply if no backup matches the query.
+func readObjects(ctx context.Context, p *planner, query backupcatalog.NamespaceQuery, fallbacks ...backupcatalog.NamespaceQuery) error {
 	if !p.withObjects() || p.Repository == nil {
 		return nil
 	}
 	query.Name = p.Namespace
 	found, err := p.Repository.ReadNamespace(ctx, query)
+	if errors.Is(err, apierr.ErrNotFound) && len(fallbacks) > 0 {
+		return readObjects(ctx, p, fallbacks[0], fallbacks[1:]...)
+	}
 	if errors.Is(err, apierr.ErrNotFound) {
 		p.ops.Warn("no backup has the objects of namespace %s", p.Namespace)
 		return nil
@@ -63,6 +85,9 @@ func readObjects(ctx context.Context, p *planner, query backupcatalog.NamespaceQ
 		p.ops.Warn("%s are left out: install their CustomResourceDefinition, and run `wherry -n %s restore`", resource, p.Namespace)
 	}
 	p.plan.Source = restorerecord.Source{Backup: found.ID, Time: found.Time}
+	if uid := found.Objects[0].GetUID(); uid != p.History.Namespace && p.forNamespace() {
+		p.plan.Predecessor = uid
+	}
 	return selectObjects(p, found.Objects)
 }
 
@@ -110,7 +135,7 @@ func planObjects(ctx context.Context, p *planner) error {
 		}
 	}
 	slices.Reverse(p.plan.Update)
-	if len(p.plan.Create)+len(p.plan.Update) == 0 {
+	if len(p.plan.Create)+len(p.plan.Returning()) == 0 {
 		p.plan.Source = restorerecord.Source{}
 	}
 	return nil
@@ -125,12 +150,6 @@ func isIncomplete(o savedobjects.Object, present api.Object) bool {
 	return err != nil || next != nil // the restore reports the error
 }
 
-// wasLost reports whether the saved objects are from another namespace than the present one.
-func wasLost(p *planner) bool {
-	namespace, saved := p.saved[0].Saved.(*corev1.Namespace)
-	return saved && namespace.UID != p.History.Namespace
-}
-
 func planCreation(ctx context.Context, p *planner, o savedobjects.Object) error {
 	obj, err := o.New()
 	if err != nil {
@@ -141,7 +160,7 @@ func planCreation(ctx context.Context, p *planner, o savedobjects.Object) error 
 	case *corev1.Namespace:
 		p.plan.Namespace = obj.(*corev1.Namespace)
 	case *rbacv1.RoleBinding, *rbacv1.Role:
-		if !wasLost(p) { // somebody may have revoked these rights on purpose
+		if p.plan.Predecessor == "" { // somebody may have revoked these rights on purpose
 			p.ops.Warn("%v is left out, because rights return only to a namespace that was lost", o)
 			return nil
 		}
@@ -190,6 +209,9 @@ func planUpdate(ctx context.Context, p *planner, o savedobjects.Object) error {
 	present := p.State.Lookup(o.Key())
 	next := o.Reverted(present)
 	if next == nil {
+		if w, rollsOut := rollback.Of(present); rollsOut && !w.Paused && p.revert && usesRestored(p, present) {
+			p.plan.Unchanged = append(p.plan.Unchanged, restorerecord.Ref{Key: o.Key(), Name: o.String()})
+		}
 		return nil
 	}
 	workloads := []api.Object{next}
@@ -216,12 +238,16 @@ func planUpdate(ctx context.Context, p *planner, o savedobjects.Object) error {
 	if err := p.API.CheckUpdate(ctx, next.DeepCopyObject().(api.Object)); err != nil {
 		return transfers.Refuse(transfers.Busy, "%v cannot return: %w; delete it first, or pass --data-only", o, err)
 	}
-	if manager := managerOf(present); manager != "" {
-		p.ops.Warn("%s manages %v, and may undo its restore: make the same change there", manager, o)
-	}
+	warnOfManager(p, present)
 	p.future.planned[o.Key()] = next
 	p.plan.Update = append(p.plan.Update, restorerecord.Ref{Key: o.Key(), Name: o.String()})
 	return nil
+}
+
+func warnOfManager(p *planner, obj api.Object) {
+	if manager := managerOf(obj); manager != "" {
+		p.ops.Warn("%s manages %s, and may undo its restore: make the same change there", manager, p.nameOf(obj))
+	}
 }
 
 // managerOf returns the tool or the owner that keeps an object as its own source has it, or "".
@@ -235,6 +261,8 @@ func managerOf(obj api.Object) string {
 			return "Flux"
 		case "argocd-controller", "argocd-application-controller":
 			return "Argo CD"
+		case "wherry-compose":
+			return "a Compose file"
 		case "helm":
 			return "helm"
 		}

@@ -24,6 +24,9 @@ func updateToUndo(p *planner, point points.Point, failure error) (rollback.Workl
 		if !rollsBack || update == nil {
 			continue
 		}
+		if !p.forNamespace() && w.Key() != p.Subject { // it shares a claim with the subject
+			continue
+		}
 		if w.Key() == p.Subject && p.Point == points.LastUpdate && errors.Is(failure, points.ErrNoPoint) {
 			return w, true
 		}
@@ -79,6 +82,7 @@ func planUndo(ctx context.Context, p *planner, w rollback.Workload) error {
 			Target: transfers.Target{Claim: claim, Volume: pv, Node: data.Node, Replaces: true},
 		})
 	}
+	warnOfManager(p, w.Object)
 	if update.Undoing() {
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver"
@@ -27,6 +28,8 @@ type attempt struct {
 	namespace string
 	// write has the rights of the user who has asked.
 	write *apiserver.Direct
+	// unfenced is why a fence could not be written, or nil.
+	unfenced error
 }
 
 // run takes the next step, and returns when to look at the restore again.
@@ -71,6 +74,10 @@ func (a *attempt) step(ctx context.Context) error {
 		a.halt("the cluster's state was restored or taken over meanwhile, so the restore may have gone further than its record")
 	case a.API.Authorize(a.User, restorerecord.Everything, "*") != nil:
 		a.halt(fmt.Sprintf("user %q is no longer a cluster administrator", a.User.Name))
+	case a.overwritten() != "":
+		a.halt("the restored template of " + a.overwritten() + " was changed again: suspend the tool that manages it")
+	case a.unfenced != nil:
+		return a.unfenced
 	default:
 		return a.advance(ctx)
 	}
@@ -115,9 +122,10 @@ func (a *attempt) advance(ctx context.Context) error {
 func (a *attempt) prepare(ctx context.Context) error {
 	namespace := a.presentNamespace()
 	if namespace == nil {
-		if err := a.write.Recreate(ctx, a.Plan.Namespace.DeepCopy()); !errors.Is(err, apierr.ErrAlreadyExists) {
-			return err
-		}
+		return a.createNamespace(ctx)
+	}
+	if a.Plan.NamespaceUID == "" && namespace.GetAnnotations()[RestoredBy] != a.ID { // it may have another owner
+		a.end(restorerecord.Failed, "somebody has created the namespace meanwhile")
 		return nil
 	}
 	a.Plan.NamespaceUID = namespace.GetUID()
@@ -136,7 +144,23 @@ func (a *attempt) prepare(ctx context.Context) error {
 	if a.Plan.Undo != "" {
 		return a.requestUndo(ctx)
 	}
-	return a.beginStop(restorerecord.Stopping, func(pod *corev1.Pod) bool { return pod.Spec.NodeName != "" && usesAny(pod, replaced) })
+	return a.beginStop(restorerecord.Stopping, func(pod *corev1.Pod) bool {
+		// A claim that had no data may have got its first pod since the plan. Only a pod without a controller is left waiting.
+		mayHaveStarted := metav1.GetControllerOf(pod) != nil && usesAny(pod, a.Plan.Claims())
+		return pod.Spec.NodeName != "" && (usesAny(pod, replaced) || mayHaveStarted)
+	})
+}
+
+// RestoredBy has the ID of the restore that has created a namespace again.
+const RestoredBy = "wherry.dev/restored-by"
+
+func (a *attempt) createNamespace(ctx context.Context) error {
+	namespace := a.Plan.Namespace.DeepCopy()
+	metav1.SetMetaDataAnnotation(&namespace.ObjectMeta, RestoredBy, a.ID)
+	if err := a.write.Recreate(ctx, namespace); !errors.Is(err, apierr.ErrAlreadyExists) {
+		return err
+	}
+	return nil
 }
 
 // volumeOf returns the volume of a claim, or nil.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -24,11 +25,13 @@ func (a *attempt) transfer(ctx context.Context) error {
 			problems = errors.Join(problems, fmt.Errorf("claim %s: %w", step.Claim, err))
 		}
 		if step.Failure != "" {
-			step.Replaced = ""
 			failures = append(failures, "claim "+step.Claim+": "+step.Failure)
 		}
 		ended = ended && step.Ended()
-		a.Mixed = a.Mixed || step.Done
+		a.Mixed = a.Mixed || step.Done || a.hasDeletedClaim(*step)
+		if step.Failure != "" && !a.hasDeletedClaim(*step) {
+			step.Replaced = ""
+		}
 	}
 	switch {
 	case !ended:
@@ -83,18 +86,35 @@ func (a *attempt) submit(ctx context.Context, step *restorerecord.Step) (err err
 	return err
 }
 
-// cancel gives up the unfinished transfers. An undelete goes on, because it may have deleted its claim already.
+// hasDeletedClaim reports whether the undelete of a step has deleted the claim that it replaces.
+func (a *attempt) hasDeletedClaim(step restorerecord.Step) bool {
+	claim := a.snap.Lookup(api.Key{Resource: "persistentvolumeclaims", Namespace: a.namespace, Name: step.Claim})
+	intact := claim != nil && claim.GetUID() == step.Request.Replaces && claim.GetDeletionTimestamp() == nil
+	return step.Request.Replaces != "" && !intact
+}
+
+// cancel gives up the unfinished transfers. It awaits an undelete that is exchanging the claims, which would otherwise leave none.
 func (a *attempt) cancel(ctx context.Context) error {
+	awaited := ""
 	for _, step := range a.Plan.Steps {
 		v := a.volume(step.Target.Volume.Name)
 		if v == nil {
 			continue
 		}
-		if t := claims.TransferOf(v); t.PartOf == a.ID && t.Active() && t.Kind != claims.Undelete {
+		t := claims.TransferOf(v)
+		mayDeleteClaim := t.State == claims.Replacing && t.Problem == ""
+		switch {
+		case t.PartOf != a.ID || !t.Active():
+		case mayDeleteClaim || a.hasDeletedClaim(step):
+			awaited = step.Claim
+		default:
 			if _, err := a.write.Update(ctx, claims.GiveUp(v, restorerecord.Cancelled)); err != nil {
 				return err
 			}
 		}
+	}
+	if awaited != "" {
+		return a.waitFor("the new claim " + awaited)
 	}
 	a.end(restorerecord.Dismissed, restorerecord.Cancelled)
 	return nil

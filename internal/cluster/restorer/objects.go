@@ -33,19 +33,19 @@ func (a *attempt) writeObjects(ctx context.Context) error {
 		if ref, planned := find(a.Plan.Create, o); planned {
 			notCreated = errors.Join(notCreated, about(o, a.create(ctx, o, ref)))
 		}
-		if _, planned := find(a.Plan.Update, o); planned {
+		if _, planned := find(a.Plan.Returning(), o); planned {
 			notUpdated = errors.Join(notUpdated, about(o, a.update(ctx, o)))
 		}
 	}
 	err = errors.Join(notCreated, notUpdated, a.setOwners(ctx, saved))
 	a.Attempts++
 	switch {
-	case err == nil && len(a.Plan.Update) == 0:
+	case err == nil && len(a.Plan.Returning()) == 0:
 		a.enter(restorerecord.Done)
 	case err == nil:
 		a.enter(restorerecord.Switching)
 	case a.Attempts >= maxAttempts:
-		a.Mixed = len(a.Plan.Update) > 0 // a missing object does no harm to the data
+		a.Mixed = len(a.Plan.Returning())+len(a.Inherited) > 0 // a missing object does no harm to the data
 		a.end(restorerecord.Failed, err.Error())
 	}
 	return err
@@ -185,12 +185,14 @@ func (a *attempt) update(ctx context.Context, o savedobjects.Object) error {
 	return a.change(ctx, o.Key(), func(present api.Object) error {
 		next := o.Reverted(present)
 		if next == nil {
+			a.noteTemplate(o.String(), present)
 			return nil
 		}
-		if err := restorerecord.KeepReplaced(ctx, a.Store, a.ID, o.Key(), present); err != nil {
+		if err := restorerecord.KeepReplaced(ctx, a.Store, a.Point(), o.Key(), present); err != nil {
 			return err
 		}
-		_, err := a.write.KeepOwners().Update(ctx, next)
+		written, err := a.write.KeepOwners().Update(ctx, next)
+		a.noteTemplate(o.String(), written)
 		return err
 	})
 }

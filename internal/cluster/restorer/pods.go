@@ -7,17 +7,13 @@ import (
 	"slices"
 	"time"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
-	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
@@ -68,7 +64,8 @@ func (a *attempt) stopPods(ctx context.Context, next restorerecord.Phase) error 
 		if !slices.Contains(a.Pods, pod.UID) {
 			continue
 		}
-		if usesAny(pod, a.Claims()) {
+		// A node that is away would confirm nothing. When it returns, it replaces no data that a pod still uses.
+		if rollback.NodeReady(pod.Spec.NodeName, a.snap.Lookup) {
 			awaited = pod.Name
 		}
 		if pod.DeletionTimestamp != nil {
@@ -84,73 +81,4 @@ func (a *attempt) stopPods(ctx context.Context, next restorerecord.Phase) error 
 	}
 	a.enter(next)
 	return nil
-}
-
-// switchWorkloads waits until no controller creates pods from a former template. A rolling update would keep the newer version
-// until the restored version is ready, and so would start it on the restored data.
-func (a *attempt) switchWorkloads(ctx context.Context) error {
-	awaited := ""
-	for _, ref := range a.Plan.Update {
-		switch switched, err := a.switchWorkload(ctx, a.snap.Lookup(ref.Key)); {
-		case err != nil:
-			return fmt.Errorf("%s: %w", ref.Name, err)
-		case !switched:
-			awaited = ref.Name
-		}
-	}
-	if awaited != "" {
-		return a.waitFor("the controller of " + awaited)
-	}
-	return a.beginStop(restorerecord.Restarting, a.isOutdated)
-}
-
-// isOutdated reports whether a controller may have created a pod from an object that has returned since.
-func (a *attempt) isOutdated(pod *corev1.Pod) bool {
-	owner := metav1.GetControllerOf(pod)
-	if owner == nil || owner.Kind == "Job" { // a Job's template cannot change
-		return false
-	}
-	kind, name := podstate.Workload(pod)
-	workload := api.Key{Resource: podstate.WorkloadResource(kind), Namespace: a.namespace, Name: name}
-	return slices.ContainsFunc(a.Plan.Update, func(ref restorerecord.Ref) bool {
-		return ref.Key == workload || savedobjects.Reads(pod, ref.Key)
-	})
-}
-
-// switchWorkload reports whether new pods of a workload get its template. obj may be nil, or no workload.
-func (a *attempt) switchWorkload(ctx context.Context, obj api.Object) (bool, error) {
-	if w, rollsBack := rollback.Of(obj); rollsBack {
-		if subject, withheld := w.Withheld(rollback.RecordOf(w), a.snap.Lookup); withheld {
-			return false, a.proceed(ctx, w, subject)
-		}
-	}
-	switch w := obj.(type) {
-	case *appsv1.StatefulSet:
-		return w.Status.ObservedGeneration >= w.Generation, nil
-	case *appsv1.DaemonSet:
-		return w.Status.ObservedGeneration >= w.Generation, nil
-	case *appsv1.Deployment:
-		if w.Status.ObservedGeneration < w.Generation {
-			return false, nil
-		}
-		return a.stopReplicaSets(ctx, w)
-	default:
-		return true, nil
-	}
-}
-
-// stopReplicaSets scales the ReplicaSets of other templates to zero, and reports whether their controller has seen that.
-func (a *attempt) stopReplicaSets(ctx context.Context, d *appsv1.Deployment) (bool, error) {
-	sets, err := store.List[*appsv1.ReplicaSet](a.snap, "replicasets.apps", a.namespace)
-	stopped := true
-	for _, set := range sets {
-		if !metav1.IsControlledBy(set, d) || equality.Semantic.DeepEqual(rollback.ReplicaSetTemplate(set), &d.Spec.Template) {
-			continue
-		}
-		if ptr.Deref(set.Spec.Replicas, 1) > 0 {
-			return false, a.write.Rescale(ctx, set, 0)
-		}
-		stopped = stopped && set.Status.ObservedGeneration >= set.Generation
-	}
-	return stopped, err
 }

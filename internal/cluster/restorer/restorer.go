@@ -17,6 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
@@ -120,26 +121,27 @@ func (c *Restorer) reconcile(ctx context.Context, snap *store.Snapshot, key reco
 		return 0, err
 	}
 	// A step must see all pods that were bound before the fences, so it waits for the next snapshot.
-	if changed, err := c.fence(ctx, snap, log); changed || err != nil {
-		return retryInterval, err // the change of a volume triggers the next round
+	changed, unfenced := c.fence(ctx, snap, log)
+	if refused := unfenced != nil && !errors.Is(unfenced, apierr.ErrConflict); changed && !refused {
+		return retryInterval, unfenced // the change of a volume triggers the next round
 	}
 	before, err := json.Marshal(log.Restores)
 	if err != nil || len(log.Restores) == 0 {
-		return 0, err
+		return 0, errors.Join(err, unfenced)
 	}
 	next := expiryInterval
 	for _, r := range log.Restores {
 		if r.Closed() {
 			continue
 		}
-		a := &attempt{Restorer: c, Restore: r, snap: snap, namespace: key.Name, write: c.API.As(r.User)}
+		a := &attempt{Restorer: c, Restore: r, snap: snap, namespace: key.Name, write: c.API.As(r.User), unfenced: unfenced}
 		next = min(next, a.run(ctx))
 	}
 	expired := log.Expire(snap, time.Now())
 	if after, err := json.Marshal(log.Restores); err != nil || bytes.Equal(before, after) {
-		return next, err
+		return next, errors.Join(err, unfenced)
 	}
-	return next, log.Save(ctx, c.Store, expired...)
+	return next, errors.Join(log.Save(ctx, c.Store, expired...), unfenced)
 }
 
 // fence gives the namespace's volumes the fences that its restores need, and reports whether it had to change any.

@@ -4,16 +4,19 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
@@ -67,6 +70,35 @@ func (l *Log) Find(match func(*Restore) bool) *Restore {
 	return nil
 }
 
+// Predecessor returns the lost namespace whose objects a restore has given to the present namespace, or "". It reports whether
+// that restore has succeeded.
+func (l *Log) Predecessor(present types.UID) (types.UID, bool) {
+	r := l.Find(func(r *Restore) bool { return r.Plan.Predecessor != "" && r.Plan.NamespaceUID == present })
+	if r == nil || present == "" {
+		return "", false
+	}
+	return r.Plan.Predecessor, r.Phase == Done
+}
+
+// Place returns a copy of replaced data with the batch and the time of their restore, if the log has that restore. So the data
+// that a restore has replaced are one point, however long it took.
+func (l *Log) Place(c points.Copy) points.Copy {
+	for _, r := range slices.Backward(l.Restores) {
+		i := slices.IndexFunc(r.Plan.Steps, func(step Step) bool { return step.Replaced == c.Stamp })
+		if i < 0 {
+			continue
+		}
+		c.Batch = r.Point()
+		c.Time = r.Began
+		if interim := r.Plan.Steps[i].Interim; !interim.IsZero() {
+			c.Batch = r.ID
+			c.Time = interim
+		}
+		break
+	}
+	return c
+}
+
 // Fences reports whether a restore keeps pods from starting on a volume.
 func (l *Log) Fences(v *corev1.PersistentVolume) bool {
 	return l.Find(func(r *Restore) bool { return slices.Contains(r.Fences(), v.Spec.ClaimRef.Name) }) != nil
@@ -93,8 +125,13 @@ func (l *Log) Add(next *Restore) error {
 		case r.Running() && r.Problem == "":
 			return transfers.Refuse(transfers.Busy, "another restore of these claims or objects is running: wait for its end, or run "+
 				"`wherry -n %s restore --cancel`", l.Namespace)
-		default:
+		case next.settles(r):
 			next.succeed(r)
+		default:
+			next.Plan.Warnings = append(next.Plan.Warnings, fmt.Sprintf("the pods stay stopped, because this is only a part of an "+
+				"unfinished restore: afterwards repeat that restore, or run `wherry -n %s restore --cancel`", l.Namespace))
+			r.Mixed = true
+			open++
 		}
 	}
 	text, err := json.Marshal(append(slices.Clone(l.Restores), next))
@@ -111,12 +148,49 @@ func (l *Log) Add(next *Restore) error {
 	return nil
 }
 
+// undoes reports whether r returns to the point before another restore.
+func (r *Restore) undoes(former *Restore) bool {
+	if len(r.Plan.Steps) == 0 {
+		return r.Plan.Source.Restore == former.Point()
+	}
+	return r.Plan.Steps[0].Copy.Batch == former.Point()
+}
+
+// settles reports whether the pods of an unfinished restore may start when r has ended.
+func (r *Restore) settles(former *Restore) bool {
+	if len(former.Fences()) == 0 {
+		return true
+	}
+	undoes := r.undoes(former)
+	for _, step := range former.Plan.Steps {
+		needsData := !step.Done
+		if undoes {
+			needsData = step.Failure == "" && step.Target.Replaces
+		}
+		if needsData && !slices.Contains(r.Plan.Claims(), step.Claim) {
+			return false
+		}
+	}
+	// Without objects of its own, r would leave the newer version on the data that have returned.
+	return undoes || len(former.Plan.Update) == 0 || len(r.Plan.Returning()) > 0
+}
+
 // succeed makes r take the place of an unfinished restore.
 func (r *Restore) succeed(former *Restore) {
 	for _, claim := range former.Fences() {
 		if !slices.Contains(r.Claims(), claim) {
 			r.Inherited = append(r.Inherited, claim)
 			r.Plan.Warnings = append(r.Plan.Warnings, "claim "+claim+" stays as an unfinished restore has left it")
+		}
+	}
+	if former.Mixed && !r.undoes(former) {
+		r.Continues = former.Point()
+		for _, step := range former.Plan.Steps {
+			if i := slices.Index(r.Plan.Claims(), step.Claim); i >= 0 && step.Done {
+				r.Plan.Steps[i].Interim = step.Copy.Time
+			} else if i >= 0 {
+				r.Plan.Steps[i].Interim = step.Interim
+			}
 		}
 	}
 	r.Mixed = r.Mixed || former.Mixed
@@ -129,8 +203,10 @@ func (r *Restore) succeed(former *Restore) {
 func (l *Log) Expire(snap *store.Snapshot, now time.Time) (changes []store.Change) {
 	closed := 0
 	for i, r := range slices.Backward(slices.Clone(l.Restores)) {
-		isSource := l.Find(func(other *Restore) bool { return other.Running() && other.Plan.Source.Restore == r.ID }) != nil
-		if !r.Closed() || isSource {
+		isNeeded := l.Find(func(other *Restore) bool {
+			return other.Continues == r.ID || other.Running() && other.Plan.Source.Restore == r.ID
+		}) != nil
+		if !r.Closed() || isNeeded {
 			continue
 		}
 		closed++

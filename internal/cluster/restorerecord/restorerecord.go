@@ -3,6 +3,7 @@
 package restorerecord
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -31,6 +32,10 @@ type Plan struct {
 	Source       Source            `json:"source,omitzero"`
 	Create       []Ref             `json:"create,omitempty"`
 	Update       []Ref             `json:"update,omitempty"`
+	// Unchanged has the workloads of the restored claims that have the point's template already. Their pods may still be of another.
+	Unchanged []Ref `json:"unchanged,omitempty"`
+	// Predecessor is the lost namespace whose objects return, if any.
+	Predecessor types.UID `json:"predecessor,omitempty"`
 	// Undo is the ID of an update of the only workload in Update. The engine of rollbacks then does all the work.
 	// Revision is the revision to which that workload returns.
 	Undo     string `json:"undo,omitempty"`
@@ -66,6 +71,8 @@ type Step struct {
 
 	// Replaced is the stamp of the claim's former data, by which the catalog recognizes them in the trash.
 	Replaced string `json:"replaced,omitempty"`
+	// Interim is the moment of the former data if a failed restore has brought them. They are then not what an undo returns to.
+	Interim time.Time `json:"interim,omitzero"`
 	// Transfer is set once the request is stored.
 	Transfer transfers.Ref `json:"transfer,omitzero"`
 	Done     bool          `json:"done,omitempty"`
@@ -84,13 +91,16 @@ func (p Plan) Claims() []string {
 	return names
 }
 
+// Returning returns the existing objects that must be as in the point when the restore ends.
+func (p Plan) Returning() []Ref { return slices.Concat(p.Update, p.Unchanged) }
+
 // ETag returns a hash of the changes to which a person has agreed.
 func (p Plan) ETag() string {
 	hash := sha256.New()
 	for _, step := range p.Steps {
 		fmt.Fprintln(hash, step.Claim, step.Copy.ID, step.Target.Replaces)
 	}
-	fmt.Fprintln(hash, p.Create, p.Update, p.Undo)
+	fmt.Fprintln(hash, p.NamespaceUID, p.Create, p.Update, p.Undo)
 	return hex.EncodeToString(hash.Sum(nil)[:8])
 }
 
@@ -135,11 +145,18 @@ type Restore struct {
 	Pods []types.UID `json:"pods,omitempty"`
 	// Inherited has the fenced claims of the restores that this restore has replaced.
 	Inherited []string `json:"inherited,omitempty"`
+	// Continues is the ID of the failed restore that has begun what this restore completes. The two are undone together.
+	Continues string `json:"continues,omitempty"`
+	// Templates has a hash of each pod specification that the restore has written, by Ref.Name.
+	Templates map[string]string `json:"templates,omitempty"`
 	// Mixed means that claims and objects may be of different moments, so no pod may start after a failure.
 	Mixed bool `json:"mixed,omitempty"`
 	// Warnings have come up since the plan.
 	Warnings []string `json:"warnings,omitempty"`
 }
+
+// Point returns the name under which the data and objects that the restore replaces are one point.
+func (r *Restore) Point() string { return cmp.Or(r.Continues, r.ID) }
 
 // Closed reports whether the restore needs neither the leader nor a person.
 func (r *Restore) Closed() bool { return r.Phase == Done || r.Phase == Dismissed }

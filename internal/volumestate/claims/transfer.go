@@ -190,7 +190,8 @@ func with(v *corev1.PersistentVolume, t Transfer) *corev1.PersistentVolume {
 //
 // For a replicated volume, a Move becomes a Handover, and a Revert may name another node too.
 func Begin(v *corev1.PersistentVolume, node string, t Transfer) (*corev1.PersistentVolume, error) {
-	if Fenced(v) && t.PartOf == "" {
+	// Only a restore, and the recovery of the cluster, request these two kinds. The fence keeps the pods waiting for both.
+	if recovers := t.Kind == Restore || t.Kind == Undelete; Fenced(v) && t.PartOf == "" && !recovers {
 		return nil, fmt.Errorf("volume %s is %s", v.Name, Arriving(v))
 	}
 	if t.Kind == Move && Replicated(v) {

@@ -41,6 +41,8 @@ type History struct {
 	Wanted func(claim string) bool
 	// Namespace is empty if no namespace has the name now.
 	Namespace types.UID
+	// Predecessor is a lost namespace that an administrator has restored as the present namespace. It may be empty.
+	Predecessor types.UID
 	// Claims has the UIDs of the present claims, by name.
 	Claims map[string]types.UID
 	// Silent has the nodes whose copies are unknown.
@@ -80,6 +82,10 @@ func (h History) Named(name string) (Point, error) {
 	}
 	matches = h.narrow(matches)
 	last, err := h.newestOf(filter(h.Candidates(), func(p Point) bool { return p.hasAlias(name) }))
+	if name == LastRestore && err == nil && len(h.Silent) > 0 {
+		why := "node " + strings.Join(h.Silent, " or ") + " may have data of the last restore, but does not answer"
+		return Point{}, &Ambiguity{Why: why, Choices: append(matches, last)}
+	}
 	if len(matches) == 0 {
 		return last, err
 	}
@@ -119,15 +125,23 @@ func (h History) At(t time.Time) (Point, error) {
 	}))
 }
 
-// trusted reports whether Wherry may choose a copy by itself.
-func (c Copy) trusted() bool {
-	forgotten := c.Form == Snapshot && c.Snapshot == ""
-	return !c.Unrecorded && !forgotten
+// trusts reports whether Wherry may choose a copy by its time.
+func (h History) trusts(c Copy) bool {
+	if !c.final() {
+		forgotten := c.Form == Snapshot && c.Snapshot == ""
+		return !c.Unrecorded && !forgotten
+	}
+	// The time of a volume is its node's word. A node that once had the claim could date its data after all backups.
+	return !slices.ContainsFunc(h.Points, func(p Point) bool {
+		backup, _ := p.Of(c.Claim)
+		return backup.Form == Backup && backup.Generation > c.Generation && c.Time.Sub(backup.Time) > together
+	})
 }
 
 // isFormer reports whether a namespace's name has passed to another namespace, and so perhaps to another owner.
 func (h History) isFormer(namespace types.UID) bool {
-	return h.Namespace != "" && h.Namespace != namespace
+	restored := h.Predecessor != "" && h.Predecessor == namespace
+	return h.Namespace != "" && h.Namespace != namespace && !restored
 }
 
 // newestOf returns the newest of some points, unless an older point is more complete or only an older point is consistent.
@@ -136,10 +150,10 @@ func (h History) newestOf(all []Point) (Point, error) {
 		return Point{}, ErrNoPoint
 	}
 	usable := filter(all, func(p Point) bool {
-		return !h.isFormer(p.NamespaceUID) && !slices.ContainsFunc(p.Copies, func(c Copy) bool { return !c.trusted() })
+		return !h.isFormer(p.NamespaceUID) && !slices.ContainsFunc(p.Copies, func(c Copy) bool { return !h.trusts(c) })
 	})
 	if len(usable) == 0 {
-		return Point{}, &Ambiguity{Why: "the points are of a former namespace, or the cluster has not recorded them", Choices: all}
+		return Point{}, &Ambiguity{Why: "the points are of a former namespace, or only a node vouches for them", Choices: all}
 	}
 	// An update or a restore makes a point of exactly what it changes.
 	undoes := func(p Point) bool { return p.Reason == BeforeUpdate || p.Reason == BeforeRestore }
@@ -234,13 +248,19 @@ func (h History) whyUncertain(newest Copy, all []Copy) string {
 	}
 }
 
-// Nearest returns the copy of a claim that is closest in time to a point of the same namespace, and reports whether there is one.
+// Nearest returns the copy of a claim that is closest in time to a point of the same namespace, if possible an earlier copy.
+// It reports whether there is one.
 func (h History) Nearest(claim string, p Point) (Copy, bool) {
 	usable := slices.DeleteFunc(h.copiesOf(claim), func(c Copy) bool {
-		return c.NamespaceUID != p.NamespaceUID || c.Superseded() || !c.trusted()
+		return c.NamespaceUID != p.NamespaceUID || c.Superseded() || !h.trusts(c)
 	})
 	if len(usable) == 0 {
 		return Copy{}, false
+	}
+	// Later data may have the damage that the restore is to undo. Only a deletion goes on claim by claim.
+	isLater := func(c Copy) bool { return c.Time.After(p.Time()) && (c.Reason != Deleted || p.Reason != Deleted) }
+	if earlier := slices.DeleteFunc(slices.Clone(usable), isLater); len(earlier) > 0 {
+		usable = earlier
 	}
 	distance := func(c Copy) time.Duration { return c.Time.Sub(p.Time()).Abs() }
 	return slices.MinFunc(usable, func(a, b Copy) int { return cmp.Compare(distance(a), distance(b)) }), true

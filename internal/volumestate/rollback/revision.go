@@ -51,7 +51,7 @@ func (w Workload) templateOf(revision string, lookup Lookup) *corev1.PodTemplate
 }
 
 // Withheld reports whether the record keeps the workload's template from running. subject is then the subject of the request Proceed
-// that lets it run, or "" if the controller has yet to see the template.
+// that lets it run, or "" if the record does not name the template's revision.
 func (w Workload) Withheld(r Record, lookup Lookup) (subject string, withheld bool) {
 	switch {
 	case !r.Pinned:
