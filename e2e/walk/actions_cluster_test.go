@@ -15,9 +15,7 @@ func allHaveBackups(c *cluster, _ *app) bool {
 }
 
 func backUpAll(u *call) {
-	if u.within(backupLimit, testbed.Client, "wherry backup now").ok() {
-		u.cluster.saved = u.round.views()
-	}
+	u.within(backupLimit, testbed.Client, "wherry backup now")
 }
 
 // chooseNode returns a node that the bystander does not need.
@@ -61,7 +59,7 @@ func switchOff(u *call) {
 }
 
 // printedRestore matches the commands that `cluster nodes remove` prints, with their namespace.
-var printedRestore = regexp.MustCompile(`(?m)^  (wherry -n (\S+) backup restore \S+)$`)
+var printedRestore = regexp.MustCompile(`(?m)^  (wherry -n (\S+) restore\b.*)$`)
 
 // removeNode replaces a machine that is lost for good.
 func removeNode(u *call) {
@@ -90,7 +88,6 @@ func removeNode(u *call) {
 	}
 	// A state from before the removal would not know the new node.
 	u.round.afterRecovery(func(u *call) {
-		c.rememberState()
 		u.must(u.within(backupLimit, testbed.Client, "wherry backup now cluster"))
 	})
 }
@@ -98,18 +95,8 @@ func removeNode(u *call) {
 // restoreState loses the disks of all members. The nodes keep their disks.
 func restoreState(u *call) {
 	c := u.cluster
-	for name, s := range u.round.steps {
-		saved := c.saved[name]
-		if saved == nil {
-			continue
-		}
+	for _, s := range u.round.steps {
 		s.disturb()
-		if !slices.Equal(saved.placement(), s.before.placement()) {
-			s.mention(volumesChanged)
-		}
-		if !slices.Equal(saved.workloads, s.before.workloads) {
-			s.mention(templateChanged)
-		}
 	}
 	for _, member := range c.members {
 		u.do("kill "+member, c.bed.Kill(c.t.Context(), member, ""))

@@ -33,8 +33,13 @@ var actions = []action{
 	{name: "delete-snapshot", run: deleteSnapshot, needs: "snapshot", ready: hasSnapshot},
 	{name: "revert", run: revert, needs: "snapshot", ready: hasSnapshot, harmless: true},
 	{name: "backup", run: backUp, harmless: true},
-	{name: "restore", run: restore, needs: "backup", ready: hasBackups, harmless: true},
+	{name: "restore-claim", run: restoreClaim, needs: "backup", ready: hasBackups, harmless: true},
+	{name: "restore-workload", run: restoreWorkload, needs: "backup", ready: hasBackups},
 	{name: "restore-namespace", run: restoreNamespace, needs: "backup", ready: hasBackups},
+	{name: "restore-version", run: restoreFirstVersion, applies: hasPodWithTwoClaims, needs: "update", ready: isUpdated},
+	{name: "restore-as", run: restoreAside, needs: "backup", ready: hasBackups},
+	{name: "undo-restore", run: undoRestore, needs: "backup", ready: hasBackups},
+	{name: "cancel-restore", run: cancelRestore, needs: "backup", ready: hasBackups},
 	{name: "export", run: export, harmless: true},
 	{name: "import", run: importArchive, needs: "export", ready: hasExport, harmless: true},
 	{name: "undelete", run: undelete, needs: "import", ready: hasTrash, harmless: true},
@@ -91,7 +96,7 @@ func hasExport(_ *cluster, a *app) bool { return len(a.exports) > 0 }
 
 func hasTrash(c *cluster, a *app) bool {
 	copies, _ := c.catalog.recoverable(c.t.Context(), a.name) // the last check has read them
-	return len(copies) > 0
+	return slices.ContainsFunc(copies, func(found dataCopy) bool { return slices.Contains(a.claims(), found.claim) })
 }
 
 func hasBackups(c *cluster, a *app) bool {
@@ -169,17 +174,6 @@ func deleteSnapshot(u *call) {
 	}
 }
 
-func revert(u *call) {
-	name, claim := u.chooseSnapshot()
-	if name == "" {
-		return
-	}
-	if u.choose("stop", "yes", "yes", "yes", "no") == "yes" {
-		u.stop()
-	}
-	u.wherry("volume revert %s %s", claim, name)
-}
-
 var reportedBackup = regexp.MustCompile(`(?m)^claim \S+/(\S+): backup (\w+)`)
 
 func backUp(u *call) {
@@ -191,19 +185,6 @@ func backUp(u *call) {
 			u.expectCopy(claim, reported[2], before)
 		}
 	}
-}
-
-func restore(u *call) {
-	claim := u.chooseClaim()
-	flags := u.evictFlag()
-	if backups := u.cluster.catalog.backups(u.app.name, claim); len(backups) > 0 && u.choose("named", "yes", "no") == "yes" {
-		flags += " --at " + backupID(u.chooseAmong("backup", backups))
-	}
-	u.wherry("backup restore %s%s", claim, flags)
-}
-
-func restoreNamespace(u *call) {
-	u.shell("wherry backup restore --namespace %s%s", u.app.name, u.evictFlag())
 }
 
 func export(u *call) {
@@ -234,26 +215,16 @@ func (u *call) chooseTrash() (name, claim string) {
 	claimOf := map[string]string{}
 	var names []string
 	for _, found := range slices.Backward(copies) {
-		claimOf[found.name] = found.claim
-		names = append(names, found.name)
+		if slices.Contains(u.app.claims(), found.claim) {
+			claimOf[found.name] = found.claim
+			names = append(names, found.name)
+		}
 	}
 	if len(names) == 0 {
 		return "", ""
 	}
 	name = u.chooseAmong("copy", names)
 	return name, claimOf[name]
-}
-
-func undelete(u *call) {
-	if _, claim := u.chooseTrash(); claim != "" {
-		u.wherry("volume undelete %s%s", claim, u.evictFlag())
-	}
-}
-
-func adopt(u *call) {
-	if name, claim := u.chooseTrash(); claim != "" {
-		u.wherry("volume adopt %s %s%s", name, claim, u.evictFlag())
-	}
 }
 
 func purge(u *call) {
@@ -301,6 +272,7 @@ const (
 	byUndelete  = "undelete"
 	byRestore   = "restore"
 	byNamespace = "restore-namespace"
+	byBackup    = "last-backup"
 )
 
 func deleteClaim(u *call) {
@@ -312,7 +284,7 @@ func deleteClaim(u *call) {
 	}
 	u.wherry("delete pvc %s --wait=false", claim)
 	u.wherry("delete pods --all")
-	u.comeBack(u.choose("then", byStatus, byApply, byUndelete, byRestore, byNamespace), claim)
+	u.comeBack(u.choose("then", byStatus, byApply, byUndelete, byRestore, byNamespace, byBackup), claim)
 }
 
 func deleteWorkload(u *call) {
@@ -325,7 +297,7 @@ func deleteNamespace(u *call) {
 	u.disturb()
 	u.permit(permit{name: noData}, u.app.claims()...)
 	u.shell("wherry delete namespace %s", u.app.name)
-	u.comeBack(u.choose("then", byApply, byNamespace, byNamespace))
+	u.comeBack(u.choose("then", byApply, byNamespace, byNamespace, byBackup))
 }
 
 func (u *call) removeWorkload() {
@@ -341,22 +313,20 @@ func (u *call) comeBack(way string, claims ...string) {
 	case byApply:
 		u.apply(" --empty")
 	case byUndelete:
-		u.wherry("volume undelete %s --evict", claims[0])
+		u.restore("pvc/" + claims[0])
 	case byRestore:
-		u.wherry("backup restore %s --evict", claims[0])
+		u.restore("pvc/"+claims[0], "--to", lastBackup)
 	case byNamespace:
-		u.shell("wherry backup restore --namespace %s --evict", u.app.name)
+		u.restore()
+	case byBackup:
+		u.restore("--to", lastBackup)
 	}
-}
-
-func undoWithData(u *call) {
-	u.wherry("rollout undo %s --with-data --yes", u.app.workload)
 }
 
 // undo is Kubernetes' command. The old version must wait for its data while the snapshots of the update exist.
 func undo(u *call) {
 	if !u.exclusive || !hasUpdateSnapshots(u.cluster, u.app) {
-		u.excuse()
+		u.excuseVersion(u.app.claims()...)
 	}
 	u.wherry("rollout undo %s", u.app.workload)
 }
@@ -413,7 +383,7 @@ func (u *call) edit(broken bool) int {
 	if broken {
 		version += "-broken"
 	}
-	line := fmt.Sprintf("sed -i -E 's/version-[0-9]+(-broken)?/%s/' %s", version, a.file)
+	line := fmt.Sprintf("sed -i -E 's/version-[0-9]+(-broken)?/%s/; s|image: .*|image: %s|' %s", version, imageOf(a.version), a.file)
 	u.note("%s", line)
 	u.must(u.cluster.execute(u.cluster.t.Context(), commandLimit, testbed.Client, line)) // no fault kills the editor
 	return a.version

@@ -90,6 +90,19 @@ func (a *app) claims() (all []string) {
 	return all
 }
 
+// workloadOf returns the workload that uses a claim, as KIND/NAME.
+func (a *app) workloadOf(claim string) string {
+	if a.isCompose() {
+		return "deployment/" + a.writerOf(claim).name
+	}
+	return a.workload
+}
+
+// imageTags is the number of names that the applications' image has. Wherry tells versions apart by their images.
+const imageTags = 32
+
+func imageOf(version int) string { return fmt.Sprint("example.test/writer:", version%imageTags) }
+
 // replicas returns the number of pods of each workload.
 func (a *app) replicas() int {
 	if a.isCompose() {

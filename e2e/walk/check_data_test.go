@@ -3,6 +3,8 @@ package walk
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -34,14 +36,17 @@ func (s *step) checkData() {
 		for _, damage := range e.damage {
 			s.fail(checkData, "%s", damage)
 		}
-		if len(e.downgrades) > 0 && !s.excused {
-			s.fail(checkData, "without a warning, %s", e.downgrades[0])
+		for _, d := range e.downgrades {
+			if !slices.Contains(s.otherVersion, d.claim) {
+				s.fail(checkData, "without a warning, version %d has started on the data of version %d in claim %s", d.version, d.found, d.claim)
+			}
 		}
 		if s.app.name == bystander && len(e.lostRequests) > 0 && !s.outage {
 			s.fail(checkBystander, "%d requests have failed while its node was up; the first: %v", len(e.lostRequests), e.lostRequests[0])
 		}
 		if s.up && s.exclusive {
 			s.checkReported(w, e.firstNumber)
+			s.checkRestoredVersion(w, e)
 		}
 	}
 	if !s.up {
@@ -49,6 +54,8 @@ func (s *step) checkData() {
 	}
 	if s.exclusive {
 		s.checkCopies()
+		s.checkAsides()
+		s.checkUndone()
 	}
 	s.checkCapacities()
 	s.checkPromises()
@@ -87,7 +94,8 @@ func (s *step) checkJump(w *writer, j jump) {
 		}
 	}
 	// The successor of a deleted claim may be empty, and justify has checked all other empty claims.
-	if len(w.claims) > 1 && !s.excused && !emptied && !rows.SameMoment(j.after[0], j.after[1]) {
+	excused := slices.ContainsFunc(w.claims, func(claim string) bool { return slices.Contains(s.otherMoment, claim) })
+	if len(w.claims) > 1 && !excused && !emptied && !rows.SameMoment(j.after[0], j.after[1]) {
 		s.fail(checkData, "without a warning, the claims are of different moments: %s has %v, and %s has %v",
 			w.claims[0], j.after[0], w.claims[1], j.after[1])
 	}
@@ -113,17 +121,14 @@ func (s *step) justify(claim string, got rows.Rows) error {
 
 // copiesIn returns the names of the copies that a permit allows.
 func (s *step) copiesIn(p permit) []string {
-	switch p.name {
-	case noData:
+	_, isListed := s.app.snapshots[p.name]
+	switch {
+	case p.name == noData:
 		return nil
-	case updateSnapshots:
-		directories := s.cluster.catalog.snapshotsSince(s.app.checked)
-		for name, directory := range s.app.snapshots {
-			if strings.Contains(name, snapshotInfix) {
-				directories = slices.DeleteFunc(directories, func(d string) bool { return d == directory })
-			}
-		}
-		return directories
+	case p.isSnapshot && !isListed: // it has come and gone within the round
+		return slices.DeleteFunc(s.cluster.catalog.snapshotsSince(s.app.checked), func(directory string) bool {
+			return slices.Contains(slices.Collect(maps.Values(s.app.snapshots)), directory)
+		})
 	default:
 		return []string{p.name}
 	}
@@ -169,6 +174,39 @@ func (s *step) checkCopies() {
 	for _, c := range s.copied {
 		if _, err := s.find(c.claim, c.name, func(held rows.Rows) bool { return held.Continues(c.rows) }); err != nil {
 			s.fail(checkData, "the copy %s of claim %s lacks some of the acknowledged rows %v: %v", c.name, c.claim, c.rows, err)
+		}
+	}
+}
+
+// checkRestoredVersion checks that the template has returned together with the data.
+func (s *step) checkRestoredVersion(w *writer, e events) {
+	if s.restoredVersion == 0 || len(e.jumps) == 0 || len(s.otherVersion) > 0 {
+		return
+	}
+	if last, _, _ := w.state(); last.Version != s.restoredVersion {
+		s.fail(checkData, "without a warning, version %d runs after the restore of version %d", last.Version, s.restoredVersion)
+	}
+}
+
+// checkAsides checks that each claim from a restore with --as has had exactly its copy.
+func (s *step) checkAsides() {
+	for _, c := range s.asides {
+		exported, err := readArchive(filepath.Join(s.cluster.dir, c.file))
+		got := s.app.writerOf(c.claim).acknowledgedOf(exported.rows)
+		if err == nil {
+			_, err = s.find(c.claim, c.name, func(held rows.Rows) bool { return slices.Equal(held, got) })
+		}
+		if err != nil {
+			s.fail(checkData, "the new claim for the copy %s of claim %s has %v: %v", c.name, c.claim, got, err)
+		}
+	}
+}
+
+// checkUndone checks that the claims have their former rows after the undo of a restore.
+func (s *step) checkUndone() {
+	for _, c := range s.undone {
+		if present := s.app.writerOf(c.claim).present(c.claim); !present.Continues(c.rows) {
+			s.fail(checkData, "claim %s had %v before a restore, and has %v after its undo", c.claim, c.rows, present)
 		}
 	}
 }

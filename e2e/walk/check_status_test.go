@@ -152,6 +152,9 @@ func (v *view) checkReady(a *app) error {
 		if t := claims.TransferOf(&pv); t.Active() {
 			return fmt.Errorf("the transfer %s of claim %s is %s", t.Kind, pv.Spec.ClaimRef.Name, t.State)
 		}
+		if claims.Fenced(&pv) {
+			return fmt.Errorf("claim %s is being restored", pv.Spec.ClaimRef.Name)
+		}
 		if v.volume(pv.Spec.ClaimRef.Name) != &v.volumes[i] {
 			return fmt.Errorf("volume %s has lost its claim, and is not in the trash yet", pv.Name)
 		}
@@ -245,7 +248,7 @@ func (r *recovery) examine(obstacle error) (done, up bool) {
 
 var (
 	// showsMore matches the remedies that change nothing.
-	showsMore = regexp.MustCompile(`^wherry( -n \S+)? (logs|describe|events|get|status|top|volume list|backup list)\b`)
+	showsMore = regexp.MustCompile(`^wherry( -n \S+)? (logs|describe|events|get|status|top|history|volume list|backup list)\b`)
 	// needsPerson matches the remedies that cannot run as printed: those with words to replace, with an editor, or for another machine.
 	needsPerson = regexp.MustCompile(`\b[A-Z]{3,}\b|^wherry( -n \S+)? edit |^ssh |^$`)
 	lacksSpace  = regexp.MustCompile(`\b(space|room|storage)\b|keeps deleted or replaced data`)
@@ -279,11 +282,10 @@ func (r *recovery) follow(p *wherryv1.Problem, obstacle error) bool {
 		return r.spend(obstacle, p)
 	case showsMore.MatchString(p.GetRemedy().GetCommand()):
 		return r.tolerate(p, age, stuckLimit) && (wasFollowed || r.runRemedy(p))
-	case needsPerson.MatchString(p.GetRemedy().GetCommand()) && r.isSplit():
-		r.mention(splitClaims)
-		r.tolerate(p, age, 0) // no wait can help
+	case p.GetReason() == "ClaimOfOtherVersion" && r.app != nil:
 		r.followed[key] = time.Now()
-		return !wasFollowed && r.reunite()
+		r.returnToLastVersion(p.GetObject().GetName())
+		return r.spend(obstacle, p)
 	case needsPerson.MatchString(p.GetRemedy().GetCommand()):
 		return r.tolerate(p, age, editLimit)
 	default:
@@ -340,8 +342,8 @@ func (r *recovery) spend(obstacle error, p *wherryv1.Problem) bool {
 func (r *recovery) runRemedy(p *wherryv1.Problem) bool {
 	r.note("# status: %s %s: %s", p.GetObject().GetKind(), p.GetObject().GetName(), p.GetReason())
 	command := p.GetRemedy().GetCommand()
-	if strings.Contains(command, "rollout undo") && !strings.Contains(command, "--with-data") {
-		r.excuse()
+	if strings.Contains(command, "rollout undo") && r.app != nil {
+		r.excuseVersion(r.app.claims()...)
 	}
 	result := r.shell("%s", command)
 	r.followed[keyOf(p)] = time.Now()

@@ -68,8 +68,6 @@ type cluster struct {
 	watcher *watcher
 	// roots has the last result of root for each node.
 	roots sync.Map
-	// saved has the view of each application from before the last backup of the state.
-	saved map[string]*view
 
 	mu    sync.Mutex
 	nodes []string
@@ -123,7 +121,11 @@ func (c *cluster) repository() string { return filepath.Join(c.dir, "repository"
 
 // writeFiles creates the files that the commands need in their working directory.
 func writeFiles(t *testing.T, dir string) {
-	images := map[string]*testimage.Image{"example.test/writer:1": harness.Must(testimage.Program("writer"))(t)}
+	image := harness.Must(testimage.Program("writer"))(t)
+	images := map[string]*testimage.Image{}
+	for version := range imageTags {
+		images[imageOf(version)] = image
+	}
 	if err := errors.Join(
 		os.CopyFS(dir, os.DirFS("testdata/apps")),
 		os.Mkdir(filepath.Join(dir, "repository"), 0o755),
@@ -190,7 +192,6 @@ func (c *cluster) install(u *call) {
 	for _, a := range c.apps {
 		harness.Eventually(c.t, func() error { return answersSince(a, time.Time{}) })
 	}
-	c.rememberState()
 	u.must(u.within(backupLimit, testbed.Client, "wherry backup configure $PWD/repository --passphrase-file "+passphraseFile))
 	c.tighten(u)
 	c.must(u.firstFailure())
@@ -233,14 +234,6 @@ func (c *cluster) startClients() {
 				}
 			})
 		}
-	}
-}
-
-// rememberState records the applications' objects, before a backup of the state.
-func (c *cluster) rememberState() {
-	c.saved = map[string]*view{}
-	for _, a := range c.apps {
-		c.saved[a.name] = c.look(a)
 	}
 }
 

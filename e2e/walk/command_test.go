@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 
@@ -99,7 +98,7 @@ func (u *call) compose(format string, args ...any) result {
 func (u *call) shell(format string, args ...any) result {
 	r := u.within(commandLimit, testbed.Client, fmt.Sprintf(format, args...))
 	offered := false
-	for range 3 { // the restore of a namespace asks for its objects, and then for its claims
+	for range 2 { // a restore asks for its point, and then for a confirmation
 		answer := u.answer(r)
 		if answer == "" {
 			break
@@ -114,7 +113,7 @@ func (u *call) shell(format string, args ...any) result {
 }
 
 // offeredCommand matches the command for one answer to a question, which is printed if there is no terminal.
-var offeredCommand = regexp.MustCompile(`(?m)^  (wherry .*) --from (\S+)   # `)
+var offeredCommand = regexp.MustCompile(`(?m)^  (wherry .* --to \S+)   # `)
 
 // answer returns the command that answers the questions of a command, or "".
 func (u *call) answer(r result) string {
@@ -124,18 +123,10 @@ func (u *call) answer(r result) string {
 	if strings.Contains(r.stderr, "confirm the plan with --yes") {
 		return r.line + " --yes"
 	}
-	var command, flags string
-	for _, question := range strings.Split(r.stderr, "name the copy to use:")[1:] {
-		var copies []string
-		for _, offer := range offeredCommand.FindAllStringSubmatch(question, -1) {
-			command = offer[1]
-			copies = append(copies, offer[2])
-		}
-		if len(copies) > 0 {
-			flags += " --from " + u.chooseAmong("answer", copies)
-		}
+	if offers := captured(offeredCommand, r.stderr); len(offers) > 0 {
+		return u.chooseAmong("answer", offers)
 	}
-	return command + flags
+	return ""
 }
 
 // on runs a line on another host than the client.
@@ -197,14 +188,9 @@ func (u *call) do(line string, err error) bool {
 }
 
 var (
-	// claimCommand matches the commands that give one claim other data, with the claim and what follows it.
-	claimCommand = regexp.MustCompile(`(?:volume (?:undelete|revert|import)|backup restore) (\w\S*)(.*)`)
-	adoptCommand = regexp.MustCompile(`volume adopt '?([^\s@]+)\S* (\S+)`)
-	// namedCopy matches the name of a copy among the words after the claim.
-	namedCopy = regexp.MustCompile(`(?:^ |--from |--at )(\w[\w.-]*)`)
-	// replacedData matches what a command prints when a claim has got a copy.
-	replacedData = regexp.MustCompile(
-		`(?m)^claim \S+/(\S+) on node \S+: (?:restored backup|brought back volume|reverted to snapshot|imported) ([\w.-]+)`)
+	restoreCommand = regexp.MustCompile(`^wherry( -n \S+)? restore\b`)
+	// importCommand matches an import, with its claim and its archive.
+	importCommand = regexp.MustCompile(`volume import (\S+) (\S+)`)
 )
 
 // interpret records which data a command has named. It applies to the commands of actions and to remedies alike.
@@ -212,56 +198,23 @@ func (s *step) interpret(r result) {
 	if s.app == nil {
 		return
 	}
-	switch single, adopted := claimCommand.FindStringSubmatch(r.line), adoptCommand.FindStringSubmatch(r.line); {
-	case single != nil:
-		name := anyCopy
-		if named := namedCopy.FindStringSubmatch(single[2]); named != nil {
-			name = named[1]
-		}
-		s.permitReplacement(r, name, single[1])
-		s.excuseUnlessRefused(r)
-	case adopted != nil:
-		s.permitReplacement(r, adopted[1], adopted[2])
-		s.excuseUnlessRefused(r)
-	case strings.Contains(r.line, "backup restore"):
-		s.permitReplacement(r, anyCopy, s.app.claims()...)
-		s.disturb()
-		s.mention(restoredNamespace)
-		if strings.Contains(r.line, "--from") || strings.Contains(r.stderr, "Warning:") {
-			s.excuseUnlessRefused(r)
-		}
+	switch imported := importCommand.FindStringSubmatch(r.line); {
+	case restoreCommand.MatchString(r.line):
+		s.interpretRestore(r)
+	case imported != nil && !s.isRefusal(r):
+		s.permit(permit{name: imported[2], reported: r.ok()}, imported[1])
+		s.excuse(imported[1])
 	case strings.Contains(r.line, "volume purge"):
 		s.change(func(i *intent) { i.purged = true })
-	case strings.Contains(r.line, "--with-data"):
-		s.permit(permit{name: updateSnapshots}, s.app.claims()...)
-	case strings.Contains(r.line, "rollback-request=proceed"), strings.Contains(r.line, "local.wherry.dev/hold-"):
-		s.excuse()
-	}
-}
-
-// permitReplacement records the copies that a command has reported. If it has not succeeded, the claims may still get the copy
-// with the name.
-func (s *step) permitReplacement(r result, name string, claims ...string) {
-	for _, reported := range replacedData.FindAllStringSubmatch(r.stdout, -1) {
-		s.permit(permit{name: reported[2], reported: true}, reported[1])
-		claims = slices.DeleteFunc(claims, func(claim string) bool { return claim == reported[1] })
-	}
-	if !r.ok() && !s.isRefusal(r) {
-		s.permit(permit{name: name}, claims...)
+	case strings.Contains(r.line, "rollback-request=proceed"):
+		s.excuseVersion(s.app.claims()...)
+	case strings.Contains(r.line, "local.wherry.dev/hold-"):
+		s.excuse(s.app.claims()...)
 	}
 }
 
 // isRefusal reports whether a command has failed, and can have no later effect. A fault or another action may end a command after
 // the cluster has accepted its request.
 func (s *step) isRefusal(r result) bool {
-	if r.ok() || r.isUnfinished() || replacedData.MatchString(r.stdout) {
-		return false
-	}
-	return offeredCommand.MatchString(r.stderr) || s.exclusive && s.faultless
-}
-
-func (s *step) excuseUnlessRefused(r result) {
-	if !s.isRefusal(r) {
-		s.excuse()
-	}
+	return !r.ok() && !r.isUnfinished() && s.exclusive && s.faultless
 }

@@ -320,7 +320,7 @@ func (c *catalog) snapshotsSince(start time.Time) (names []string) {
 	return names
 }
 
-// anyCopy stands for the name of a copy that a command has chosen without saying which.
+// anyCopy matches the names of all copies.
 const anyCopy = "any copy"
 
 // find returns a copy of a claim that has a name and satisfies a condition. A volume that was deleted several times has one name

@@ -17,45 +17,8 @@ type knownFailure struct {
 	text string
 }
 
-// knownFailures is the list of known failures. The first match counts. Most have one cause: Wherry decides claim by claim which copy
-// to use or to give up, and status does not know these decisions.
-var knownFailures = []knownFailure{
-	{
-		name:  "the restore of a namespace mixes moments",
-		check: checkData,
-		after: []string{"restore-namespace", "delete-claim", "delete-workload", "delete-namespace"},
-		text:  `^without a warning, the claims are of different moments.*` + restoredNamespace,
-	},
-	{
-		name:  "the restore of a namespace starts an old version on new data",
-		check: checkData,
-		after: []string{"restore-namespace", "delete-claim", "delete-workload", "delete-namespace"},
-		text:  `^without a warning, version \d+ has started on the data of version.*` + restoredNamespace,
-	},
-	{
-		name:  "the restore of the state starts an old version on new data",
-		check: checkData,
-		after: []string{"restore-state"},
-		text:  `^without a warning, version \d+ has started on the data of version.*` + templateChanged,
-	},
-	{
-		name:  "the restore of the state starts a pod on a stale backup",
-		check: checkData,
-		after: []string{"restore-state"},
-		text:  `^claim \S+ had the acknowledged rows [^\n]*, as backup \w+ does: no command has named these data.*` + volumesChanged,
-	},
-	{
-		name:  "the restore of the state leaves a claim without the data that a node has",
-		check: checkRemedies,
-		after: []string{"restore-state"},
-		text:  `^the remedy does not end the problem \S+ \S+ NotStarting: .*the volume's data are missing on this node.*` + volumesChanged,
-	},
-	{
-		name:  "a claim ends up on a node that does not suit its pod",
-		check: checkRemedies,
-		text:  `^the remedy does not end the problem \S+ \S+ Unschedulable: .*node affinity.*` + splitClaims,
-	},
-}
+// knownFailures is the list of known failures. The first match counts.
+var knownFailures []knownFailure
 
 // knownAs returns the known failure that matches f, or nil.
 func knownAs(f failure) *knownFailure {

@@ -20,6 +20,10 @@ var errResumed = errors.New("the user has just started the application")
 func (r *recovery) resume() error {
 	v := r.view
 	for _, c := range v.claims {
+		if isAside := !slices.Contains(r.app.claims(), c.Name); isAside && claims.Bound(&c) && v.checkReady(r.app) == nil {
+			r.wherry("delete pvc %s", c.Name)
+			return errResumed
+		}
 		// Without the capability CAP_SYS_RESOURCE, a volume grows only while no pod uses it.
 		pending := func(c corev1.PersistentVolumeClaimCondition) bool {
 			return c.Type == corev1.PersistentVolumeClaimFileSystemResizePending
@@ -127,18 +131,13 @@ func (r *recovery) isSplit() bool {
 	})
 }
 
-// reunite moves the claims to one node, so that the walk can go on with the application. It reports whether that has worked.
-func (r *recovery) reunite() bool {
-	r.cluster.loosen(r.call)
-	if r.app.isCompose() {
-		r.disturb() // resume moves the claims
-		return true
-	}
-	all := r.app.claims()
-	node := r.view.node(all[0])
-	return !slices.ContainsFunc(all, func(claim string) bool {
-		return r.view.node(claim) != node && !r.wherry("volume move %s %s --evict", claim, node).ok()
-	})
+// returnToLastVersion edits a workload as status advises after the restore of the state.
+func (r *recovery) returnToLastVersion(claim string) {
+	const replace = `{"op": "replace", "path": "/spec/template/spec/containers/0/%s", "value": "%s"}`
+	last, _, _ := r.app.writerOf(claim).state()
+	r.wherry("patch %s --type json -p '[%s, %s]'", r.app.workloadOf(claim),
+		fmt.Sprintf(replace, "image", imageOf(last.Version)), fmt.Sprintf(replace, "args/1", fmt.Sprint("version-", last.Version)))
+	r.wherry("delete pods --field-selector status.phase=Pending")
 }
 
 // awaitsGrowth reports whether a claim's pod lacks the requested space. The claim's status can lag a minute behind.

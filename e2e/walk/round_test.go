@@ -149,15 +149,6 @@ func (r *round) afterRecovery(epilogue func(*call)) {
 	r.epilogues = append(r.epilogues, epilogue)
 }
 
-// views returns the views from the beginning of the round.
-func (r *round) views() map[string]*view {
-	all := map[string]*view{}
-	for subject, s := range r.steps {
-		all[subject] = s.before
-	}
-	return all
-}
-
 // check brings the applications back, and runs the checks. It returns the commands that it has run.
 func (r *round) check() []string {
 	c := r.cluster

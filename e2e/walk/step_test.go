@@ -72,9 +72,15 @@ type intent struct {
 	permits map[string][]permit
 	// copied has the copies that commands have reported as complete.
 	copied []copyRequest
-	// excused means that the user has chosen the data of single claims or the version, or was warned. The claims may then be of
-	// different moments, and newer than the version.
-	excused bool
+	// asides has the exports of the claims that restores with --as have created.
+	asides []exportedCopy
+	// undone has the rows that the claims had before a restore that the user has undone.
+	undone []copyRequest
+	// restoredVersion is the version that must run if the claims have got other data, or 0.
+	restoredVersion int
+	// otherMoment has the claims that may be of another moment than the other claims of their pods, and otherVersion the claims that
+	// may be newer than their pods. The user has chosen that, or was warned.
+	otherMoment, otherVersion []string
 	// disturbed means that the user has stopped or deleted objects, and has to start the application again.
 	disturbed bool
 	// purged means that the user has given up the data in the trash.
@@ -87,38 +93,28 @@ type intent struct {
 	version int
 	// outage means that the bystander's node or its network has been down.
 	outage bool
-	// circumstances are added to each failure.
-	circumstances string
 }
-
-// The circumstances, by which known failures are recognized.
-const (
-	restoredNamespace = "The user has restored its namespace."
-	volumesChanged    = "Its claims have been moved or replaced since the backup of the state."
-	templateChanged   = "Its template has changed since the backup of the state."
-	splitClaims       = "No node suits both its pod and all claims of that pod."
-)
 
 // permit allows a claim to get the data of a copy.
 type permit struct {
-	// name is that of a copy, or anyCopy, noData or updateSnapshots.
-	name string
+	// name is that of a copy, or noData.
+	name       string
+	isSnapshot bool
 	// reported means that a command has said that the claim has these data.
 	reported bool
 }
 
-const (
-	// noData is the name in the permit of a deleted claim, whose successor may be empty.
-	noData = "no data"
-	// updateSnapshots stands for the snapshots of updates that exist during the round.
-	updateSnapshots = "the snapshots of the update"
-)
+// noData is the name in the permit of a deleted claim, whose successor may be empty.
+const noData = "no data"
 
 // copyRequest is a copy that must have the rows that its claim had when the command began.
 type copyRequest struct {
 	claim, name string
 	rows        rows.Rows
 }
+
+// exportedCopy is an archive that must have exactly the rows of a claim's copy.
+type exportedCopy struct{ claim, name, file string }
 
 func (c *cluster) newStep(a *app) *step {
 	return &step{cluster: c, app: a, running: map[int]context.CancelFunc{}, intent: intent{permits: map[string][]permit{}}}
@@ -141,17 +137,21 @@ func (s *step) change(modify func(*intent)) {
 	modify(&s.intent)
 }
 
-func (s *step) excuse()  { s.change(func(i *intent) { i.excused = true }) }
-func (s *step) disturb() { s.change(func(i *intent) { i.disturbed = true }) }
-
-// mention adds a circumstance to the step's later failures.
-func (s *step) mention(circumstance string) {
-	s.change(func(i *intent) {
-		if !strings.Contains(i.circumstances, circumstance) {
-			i.circumstances += "\n" + circumstance
-		}
-	})
+func (s *step) excuseMoment(claims ...string) {
+	s.change(func(i *intent) { i.otherMoment = append(i.otherMoment, claims...) })
 }
+
+func (s *step) excuseVersion(claims ...string) {
+	s.change(func(i *intent) { i.otherVersion = append(i.otherVersion, claims...) })
+}
+
+// excuse records that the user wants the data of some claims, whatever their moment and their version.
+func (s *step) excuse(claims ...string) {
+	s.excuseMoment(claims...)
+	s.excuseVersion(claims...)
+}
+
+func (s *step) disturb() { s.change(func(i *intent) { i.disturbed = true }) }
 
 func (s *step) permit(p permit, claims ...string) {
 	s.change(func(i *intent) {
@@ -168,7 +168,7 @@ func (s *step) fail(check, format string, args ...any) {
 		check:   check,
 		subject: s.subject(),
 		format:  format,
-		text:    fmt.Sprintf(format, args...) + s.circumstances,
+		text:    fmt.Sprintf(format, args...),
 		actions: s.actions,
 	})
 }

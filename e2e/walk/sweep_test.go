@@ -80,7 +80,7 @@ func (w *sweep) next(c *cluster) []*script.Call {
 		return []*script.Call{{Subject: w.subject, Name: first.name}}
 	}
 	if w.choices == nil { // the user makes no mistakes, so that the action does its work
-		w.choices = map[string]string{"evict": "yes", "stop": "yes", "fits": "yes"}
+		w.choices = map[string]string{"evict": "yes", "stop": "no", "fits": "yes", "to": lastBackup, "objects": "yes"}
 	}
 	w.write++
 	w.struck = w.summary.faults[w.faults[0]]

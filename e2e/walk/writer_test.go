@@ -42,11 +42,17 @@ type writer struct {
 // events has what a writer has noticed in a round.
 type events struct {
 	// firstNumber is the number of the row that was under way when the round began.
-	firstNumber int
-	jumps       []jump
-	// downgrades and damage have messages.
-	downgrades, damage []string
-	lostRequests       []error
+	firstNumber  int
+	jumps        []jump
+	downgrades   []downgrade
+	damage       []string
+	lostRequests []error
+}
+
+// downgrade is the start of a version on the data of a later version.
+type downgrade struct {
+	claim          string
+	version, found int
 }
 
 // jump is a change between two acknowledged writes, in which at least one volume has not just gained rows. before and after have
@@ -122,8 +128,7 @@ func (w *writer) record(number int, sent time.Time, report rows.Report) {
 		}
 		found, written := v.Rows.LastStart()
 		if isFirstWrite := len(written.Among(w.acknowledged)) == 0; isFirstWrite && found > report.Version {
-			w.events.downgrades = append(w.events.downgrades,
-				fmt.Sprintf("version %d has started on the data of version %d in claim %s", report.Version, found, w.claims[i]))
+			w.events.downgrades = append(w.events.downgrades, downgrade{claim: w.claims[i], version: report.Version, found: found})
 		}
 	}
 	if jumped {
