@@ -38,7 +38,8 @@ func (s *step) checkData() {
 		}
 		for _, d := range e.downgrades {
 			if !slices.Contains(s.otherVersion, d.claim) {
-				s.fail(checkData, "without a warning, version %d has started on the data of version %d in claim %s", d.version, d.found, d.claim)
+				s.fail(checkData, "without a warning, version %d has started on the data of version %d in claim %s",
+					d.version, d.found, d.claim)
 			}
 		}
 		if s.app.name == bystander && len(e.lostRequests) > 0 && !s.outage {
