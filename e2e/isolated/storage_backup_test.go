@@ -21,6 +21,7 @@ func TestBackups(t *testing.T) {
 	d.Sh(testbed.Client, fixture.Unscheduled)
 	d.Wherry(fixture.Database, "apply", "-f", "-")
 	d.Soon(testbed.Client, "", "sh", "-c", write+"one")
+	d.AwaitStamps("shop", "data-db-0")
 
 	checkKilledImport := killImport(d)
 
@@ -45,14 +46,19 @@ func TestBackups(t *testing.T) {
 	d.Sh("n2", "export HOME=/var/tmp; echo secret >passphrase\n"+strings.ReplaceAll(string(commands), "/mnt/usb/wherry", "/var/usb")+
 		"grep -x two restored/data/file")
 
-	d.Fails("in use by db-0", "wherry backup restore data-db-0")
-	d.Prints("in the trash", "wherry backup restore data-db-0 --evict")
+	d.Fails("(?s)nothing is missing.* --to "+first, "wherry restore pvc/data-db-0 --yes")
+	d.Fails("(?s)Stops the pods: db-0.*--yes", "wherry restore pvc/data-db-0 --to last-backup")
+	d.Prints("(?s)go to the trash.*restored backup", "wherry restore pvc/data-db-0 --to last-backup --yes")
 	d.Has("db-0", "two")
-	d.Prints("\nthree$", "wherry volume undelete data-db-0-replaced; "+fixture.Exported("data-db-0-replaced"))
-	d.Prints("\none$", "wherry backup restore data-db-0 --as old --at "+first+"; "+fixture.Exported("old"))
+	d.Restore("pvc/data-db-0 --to before-restore --as replaced")
+	d.Prints("\nthree$", fixture.Exported("replaced"))
+	d.Prints("\none$", "wherry restore pvc/data-db-0 --yes --as old --to "+first+"; "+fixture.Exported("old"))
 
+	d.AwaitStamps("shop", "data-db-0", "replaced", "old")
 	d.Sh(testbed.Client, "wherry delete namespace shop; wherry backup now cluster")
-	d.Prints("statefulset/db created", "wherry backup restore --namespace shop")
+	if out := d.Restore("--namespace shop"); !regexp.MustCompile("Creates: .*statefulset/db").MatchString(out) {
+		t.Errorf("the restore of the namespace does not name its StatefulSet:\n%s", out)
+	}
 	d.Has("db-0", "two")
 	d.Prints("hidden", "wherry get service db; wherry get secret login -o jsonpath={.data.word} | base64 -d")
 
@@ -124,7 +130,7 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 32Mi}}, dat
 	d.Sh(testbed.Client, "wherry delete pod/copy pvc/copy")
 	d.AwaitTrash(volume)
 	d.Says(testbed.Client, "volume "+volume, "wherry", "volume", "list")
-	d.Volume(unlistedNode, "adopt", volume, "adopted")
+	d.Restore("pvc/adopted --to " + volume)
 	d.Sh(testbed.Client, fixture.Exported("adopted")+`; wherry volume export adopted out
 		list() { (cd $1; stat -c '%N %F %u %g %a %h %s %Y' *; cksum file holes); }; diff <(list in) <(list out)
 		(($(stat -c %b out/holes) < 1000 && $(stat -c %a out) == 700))`)

@@ -21,7 +21,7 @@ func checkRefusal(d *harness.Cluster, words string, args ...string) {
 // unlistedNode is what a command prints if a node has not listed its deleted volumes in time.
 const unlistedNode = "deleted volumes on node"
 
-// TestVolumeSafety exports, imports, moves, deletes and undeletes the data of a claim, while machines fail. Then the
+// TestVolumeSafety exports, imports, moves, deletes and restores the data of a claim, while machines fail. Then the
 // cluster and all volumes are lost, and restored from a backup and an export. Finally, a node is removed while another node has a
 // copy of its data.
 func TestVolumeSafety(t *testing.T) {
@@ -37,6 +37,7 @@ func TestVolumeSafety(t *testing.T) {
 	const file = "/root/.kube/data.tar"
 	d.On(testbed.Client, fixture.Database, "wherry", "apply", "-f", "-")
 	write("one")
+	d.AwaitStamps("default", "data-db-0")
 	volume("export", "data-db-0", file)
 	write("two")
 	from := strings.TrimSpace(d.On(testbed.Client, "", "wherry", "get", "pod", "db-0", "-o", "jsonpath={.spec.nodeName}"))
@@ -47,7 +48,7 @@ func TestVolumeSafety(t *testing.T) {
 	checkRefusal(d, `nodes "n9" not found`, "import", "old", file, "--size=64Mi", "--node=n9")
 	checkRefusal(d, "in use by db-0", "move", "data-db-0", to)
 	checkRefusal(d, `nodes "n9" not found`, "move", "data-db-0", "n9", "--evict")
-	checkRefusal(d, "no node has data", "undelete", "old")
+	d.Fails("no restore point", "wherry restore pvc/old --yes")
 
 	// Retained data outlive their PersistentVolume.
 	setPolicy := func(pv, policy string) {
@@ -57,6 +58,7 @@ func TestVolumeSafety(t *testing.T) {
 	retain := func(claim string) (pv string) {
 		t.Helper()
 		pv = strings.TrimSpace(d.On(testbed.Client, "", "wherry", "get", "pvc", claim, "-o", "jsonpath={.spec.volumeName}"))
+		d.AwaitStamps("default", claim)
 		setPolicy(pv, "Retain")
 		d.On(testbed.Client, "", "wherry", "delete", "pvc/"+claim, "pv/"+pv)
 		d.Says(testbed.Client, "retained, volume "+pv, "wherry", "volume", "list")
@@ -64,13 +66,14 @@ func TestVolumeSafety(t *testing.T) {
 	}
 	volume("import", "old", file, "--size=64Mi", "--node="+to)
 	released := strings.TrimSpace(d.On(testbed.Client, "", "wherry", "get", "pvc", "old", "-o", "jsonpath={.spec.volumeName}"))
+	d.AwaitStamps("default", "old")
 	setPolicy(released, "Retain")
 	d.On(testbed.Client, "", "wherry", "delete", "pvc/old")
 	d.Says(testbed.Client, "retained, volume "+released, "wherry", "-n", "default", "volume", "list")
-	volume("undelete", "old")
+	d.Restore("pvc/old")
 	d.Says(testbed.Client, "Bound", "wherry", "get", "pvc", "old", "-o", "jsonpath={.status.phase}")
 	old := retain("old")
-	volume("undelete", "old")
+	d.Restore("pvc/old")
 	d.Says(testbed.Client, "Retain", "wherry", "get", "pv", old, "-o", "jsonpath={.spec.persistentVolumeReclaimPolicy}")
 	setPolicy(old, "Delete")
 	d.On(testbed.Client, harness.PodYAML("old", "", harness.BusyboxImage, "command: [sleep, '100000']",
@@ -93,20 +96,22 @@ func TestVolumeSafety(t *testing.T) {
 	d.Start(to)
 	d.Has("db-0", "two")
 	d.Says(testbed.Client, to, "wherry", "get", "pod", "db-0", "-o", "jsonpath={.spec.nodeName}")
-	volume("undelete", "data-db-0-replaced")
+	older := d.Soon(testbed.Client, "", "sh", "-c", "wherry volume list | grep data-db-0-replaced | grep -o 'pvc-[[:alnum:]-]*'")
+	d.Restore("pvc/older --to " + strings.TrimSpace(older))
 
+	d.AwaitStamps("default", "data-db-0", "old")
 	d.On(testbed.Client, "", "wherry", "delete", "statefulset/db", "pod/old", "pvc/data-db-0", "pvc/old")
 	d.AwaitTrash(strings.TrimSpace(pv), old)
 	d.Says(testbed.Client, "deleted, kept until", "wherry", "volume", "list")
-	d.Volume(unlistedNode, "undelete", "data-db-0")
+	d.Restore("pvc/data-db-0")
 	d.Wherry(fixture.Database, strings.Fields("apply -f -"+harness.GitOps)...)
 	d.Has("db-0", "two")
 	d.Volume(unlistedNode, "purge", "old")
 	d.Says(testbed.Client, "removed the data of claim default/old", "wherry", "get", "events", "--field-selector=reason=VolumeDataRemoved")
 	d.Says(testbed.Client, "copy from before a move", "wherry", "volume", "list")
 
-	volume("purge", retain("data-db-0-replaced"))
-	volume("purge", "data-db-0-replaced")
+	volume("purge", retain("older"))
+	volume("purge", "older")
 	if out := volume("list"); !strings.Contains(out, "used by db-0") || strings.Contains(out, "deleted") {
 		t.Errorf("the list is\n%s", out)
 	}

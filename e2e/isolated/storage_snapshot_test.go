@@ -26,16 +26,16 @@ func TestSnapshots(t *testing.T) {
 	d.Prints("^monday$", "wherry exec copy -- cat /data/file")
 	d.Says(testbed.Client, "must be at least 32Mi", "wherry", "describe", "pvc", "small")
 	d.Says(testbed.Client, "only the snapshots of its own namespace", "wherry", "-n", "default", "describe", "pvc", "foreign")
-	d.Fails("is of claim data, not of copy", "wherry volume revert copy monday")
-	d.Fails("in use by pod data: stop its pods first", "wherry volume revert data monday")
+	d.Fails("no such restore point", "wherry restore pvc/copy --to monday --yes")
+	d.Fails("pod data uses claim data, and has no controller", "wherry restore pvc/data --to monday --yes")
 	d.Prints("^tuesday$", "wherry exec data -- cat /data/file")
 
 	d.Sh(testbed.Client, "wherry delete pod data --grace-period=1")
-	d.Prints("reverted to snapshot monday .* in the trash, as data-replaced", "wherry volume revert data monday")
+	d.Prints("(?s)go to the trash.*restored snapshot monday", "wherry restore pvc/data --to monday --yes")
 	fixture.Mount(d, "shop", "data", "n1")
 	d.Prints("^monday$", "wherry exec data -- cat /data/file")
-	d.Sh(testbed.Client, `wherry delete pod data --grace-period=1
-		undo=$(wherry volume undelete data 2>&1 | grep 'undelete.*replaced by'); eval "$undo"`) // it offers each copy
+	d.Sh(testbed.Client, "wherry delete pod data --grace-period=1")
+	d.Restore("--to before-restore")
 	fixture.Mount(d, "shop", "data", "n1")
 	d.Prints("^tuesday$", "wherry exec data -- cat /data/file")
 }

@@ -10,20 +10,16 @@ import (
 	"github.com/wherry-project/wherry/internal/testbed"
 )
 
-// choosing returns a command that runs the printed command for a copy, if the given command asks.
-func choosing(command, name string) string {
-	return `said=$(` + command + ` 2>&1) || eval "$(grep -e "^  wherry .* --from ` + name + ` " <<<"$said" || echo 'echo "$said"; false')"`
-}
-
 // TestWayBackFromTheTrash follows the procedures that need no backups.
 func TestWayBackFromTheTrash(t *testing.T) {
 	t.Parallel()
+	restore := fixture.Choosing("wherry restore pvc/photos --yes", "deleted")
 	fixture.FollowManual(&harness.Cluster{T: t, Bed: harness.Shared.Testbed}, "trash", []fixture.Procedure{
-		{Name: "a claim was deleted", Steps: []string{fixture.DeleteApplication, "wherry volume undelete photos --evict"}, Want: "newest"},
+		{Name: "a claim was deleted", Steps: []string{fixture.DeleteApplication, restore}, Want: "newest"},
 		{Name: "its successor was deleted too", Steps: []string{
 			fixture.DeleteApplication,
 			fixture.DeleteApplication + " --ignore-not-found",
-			choosing("wherry volume undelete photos --evict", "$volume"),
+			"wherry restore pvc/photos --to $volume --yes",
 		}, Want: "newest"},
 		{Name: "an import", Steps: []string{
 			"wherry scale deploy/photos --replicas=0",
@@ -39,6 +35,7 @@ func TestForgedClaims(t *testing.T) {
 	victim := fixture.Site{Cluster: d, Namespace: harness.Namespace(t)}
 	victim.Do("cd $(mktemp -d); echo secret >file; wherry volume import photos . --size 16Mi --node n1")
 	volume := victim.Do("wherry get pvc photos -o jsonpath={.spec.volumeName}")
+	d.AwaitStamps(victim.Namespace, "photos")
 	const forged = `
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -64,7 +61,8 @@ spec: {volumeName: %s, accessModes: [ReadWriteOnce], resources: {requests: {stor
 		wherry delete pvc/photos pv/` + volume)
 	d.Says(testbed.Client, "retained, volume "+volume, "wherry", "-n", victim.Namespace, "volume", "list")
 	refuses(fill)
-	got := victim.Do("wherry volume undelete photos >/dev/null 2>&1; wherry volume export photos - 2>/dev/null | tar -xO ./file")
+	d.Restore("pvc/photos -n " + victim.Namespace)
+	got := victim.Do("wherry volume export photos - 2>/dev/null | tar -xO ./file")
 	if got != "secret" {
 		t.Errorf("the victim's claim has %q, want its data", got)
 	}

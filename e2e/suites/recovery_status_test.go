@@ -32,6 +32,7 @@ func followRemedy(d *harness.Cluster, reason, namespace string, blanks ...string
 		step.Machine = ""
 		step.AsRoot = false
 	}
+	blanks = append(blanks, " restore ", " restore --yes ") // a testbed has no terminal
 	return d.Sh(host, strings.NewReplacer(blanks...).Replace(report.Command(p.GetRemedy())))
 }
 
@@ -69,6 +70,7 @@ func TestStatusStorage(t *testing.T) {
 		`+fixture.App("db", "", "volumeMounts: [{name: data, mountPath: /data}]",
 		"volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]")+
 		rolled+"wherry exec deployment/db -- sh -c 'echo precious >/data/file'; wherry uncordon n2; echo secret >passphrase")
+	d.AwaitStamps("default", "data")
 	followRemedy(d, "NoBackups", "", "REPOSITORY", "n2:/var/usb --passphrase-file passphrase")
 	d.Sh(testbed.Client, "wherry backup now")
 	d.AwaitProblem("", "")
@@ -80,7 +82,7 @@ func TestStatusStorage(t *testing.T) {
 	d.AwaitProblem("", "")
 
 	d.Check(d.Bed.PowerOff(t.Context(), "n1"))
-	d.Prints("wherry -n default backup restore data", "wherry cluster nodes remove n1")
+	d.Prints("wherry -n default restore pvc/data --to last-backup", "wherry cluster nodes remove n1")
 	followRemedy(d, "ClaimLost", "")
 	d.Sh(testbed.Client, "wherry wait --timeout=5m --for=delete pod --field-selector spec.nodeName=n1\n"+isIntact)
 	d.AwaitProblem("", "")
@@ -107,6 +109,7 @@ func TestStatusProtectedData(t *testing.T) {
 		"volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]")+
 		rolled+"wherry exec deployment/db -- sh -c 'head -c 60000000 /dev/urandom >/data/file; sync'")
 
+	d.AwaitStamps("default", "data")
 	d.Sh(testbed.Client, remove+create("data", "100Mi"))
 	followRemedy(d, "ClaimBlocked", "")
 	d.Sh(testbed.Client, hasData)
@@ -115,14 +118,17 @@ func TestStatusProtectedData(t *testing.T) {
 	// A request that was never met stays a request.
 	d.Sh(testbed.Client, `wherry patch pvc/data -p '{"spec":{"resources":{"requests":{"storage":"900Gi"}}}}'`)
 	d.AwaitProblem("", "ClaimCannotGrow")
-	d.Sh(testbed.Client, remove+"wherry volume undelete data"+hasData)
+	d.AwaitStamps("default", "data")
+	d.Sh(testbed.Client, remove+"wherry restore pvc/data --yes"+hasData)
 	d.Says(testbed.Client, "100Mi", "wherry", "get", "pvc/data", "-o", "jsonpath={.status.capacity.storage}")
 	followRemedy(d, "ClaimCannotGrow", "")
 	d.AwaitProblem("", "")
 
 	// A claim that fits begins empty, with a note. Its own empty volume holds no space afterwards.
+	d.AwaitStamps("default", "data")
 	d.Sh(testbed.Client, remove+create("data", "32Mi")+rolled)
 	d.Says(testbed.Client, "NOTE     claim default/data: ClaimRecreated", "wherry", "status")
+	d.AwaitStamps("default", "data")
 	d.Sh(testbed.Client, remove+create("other", "120Mi")+"wherry scale deployment/db --replicas=0\n"+
 		`wherry patch deployment/db -p '{"spec":{"template":{"spec":{"volumes":[{"name":"data",
 			"persistentVolumeClaim":{"claimName":"other"}}]}}}}'; wherry scale deployment/db --replicas=1`)

@@ -135,6 +135,7 @@ func (l *loss) write(text string) {
 	for _, s := range l.sites {
 		s.Write(text)
 		s.Do("wherry exec deploy/photos -- sync")
+		s.AwaitStamps(s.Namespace, "photos")
 	}
 }
 
@@ -179,7 +180,7 @@ func (l *loss) replaceDisk() { l.Sh("n1", "mkdir -p "+volumeDir+"/volumes") }
 
 func (l *loss) restoreClaims() {
 	for _, s := range l.sites {
-		l.Log(s.Do("wherry backup restore photos"))
+		l.Log(s.Do("wherry restore pvc/photos --yes"))
 	}
 }
 
@@ -240,7 +241,7 @@ func (l *loss) restoreExport() {
 func (l *loss) undeleteClaims() {
 	l.Says(testbed.Client, "ClaimAwaitsChoice", "sh", "-c", "wherry -n "+l.sites[0].Namespace+" status || true") // no pod starts empty
 	for _, s := range l.sites {
-		l.Log(s.Do("wherry volume undelete photos --evict"))
+		l.Log(s.Do("wherry restore pvc/photos --yes"))
 	}
 }
 

@@ -48,7 +48,7 @@ func TestOffsiteRestore(t *testing.T) {
 	d.Sh(testbed.Client, "wherry backup drill")
 	d.Wherry(`{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "small", "namespace": "xfs"},
 		"spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "16Mi"}}}}`, "create", "-f", "-")
-	d.Fails("claim small has 16Mi, but the data need", "wherry -n xfs backup restore data-postgres-0 --as small")
+	d.Fails("claim small has 16Mi, but the data need", "wherry -n xfs restore pvc/data-postgres-0 --to last-backup --as small --yes")
 
 	for _, host := range []string{"c1", "n1", "n2"} {
 		d.Check(d.Bed.Kill(t.Context(), host, ""))
@@ -126,10 +126,10 @@ func TestOffsiteFaults(t *testing.T) {
 		b.Write("unsaved")
 		b.DuringRestore(fault)
 		b.AwaitSessions() // the pod runs only after the interrupted restore has succeeded or failed
-		d.Sh(testbed.Client, "wherry backup restore data-db-0 --evict")
+		d.Sh(testbed.Client, "wherry restore pvc/data-db-0 --to last-backup --yes")
 		d.Has("db-0", name)
 	}
-	d.Prints("\nfirst$", "wherry backup drill; wherry backup restore data-db-0 --as old --at "+first+"; "+fixture.Exported("old"))
+	d.Prints("\nfirst$", "wherry backup drill; wherry restore pvc/data-db-0 --yes --as old --to "+first+"; "+fixture.Exported("old"))
 
 	d.Sh(testbed.Client, "wherry exec db-0 -- dd of=/data/holes bs=1M seek=1000000; timeout 20 wherry backup now data-db-0 || true")
 	d.Prints("data-db-0 .* running", "wherry backup list")

@@ -55,7 +55,7 @@ func TestSnapshotsOfPostgres(t *testing.T) {
 
 		_, err = db.Sh("", `psql "$DB" -c 'DROP TABLE marker; DELETE FROM rows'`)
 		d.Check(err)
-		d.Sh(testbed.Client, end+in+" volume revert data-postgres-0 loaded")
+		d.Sh(testbed.Client, end+in+" restore pvc/data-postgres-0 --to loaded --yes")
 		start(i, rows, "the revert")
 
 		d.Sh(testbed.Client, end+in+" delete pvc data-postgres-0")
@@ -97,8 +97,8 @@ func TestSnapshotsAfterFaults(t *testing.T) {
 			"spec": {"source": {"volumeSnapshotContentName": "'$orphan'"}}}'
 		wherry wait volumesnapshot/found --for=jsonpath={.status.readyToUse}=true --timeout=9m
 		wherry delete pod data --grace-period=1; wherry volume move data n2`)
-	d.Fails("the snapshot is on node n1, but claim data is not", "wherry volume revert data found")
-	d.Sh(testbed.Client, "wherry volume move data n1; wherry volume revert data found")
+	d.Fails("the snapshot is on node n1, but claim data is not", "wherry restore pvc/data --to found --yes")
+	d.Sh(testbed.Client, "wherry volume move data n1; wherry restore pvc/data --to found --yes")
 	fixture.Mount(d, "shop", "data", "n1")
 	d.Prints("^monday$", "wherry exec data -- cat /data/file")
 

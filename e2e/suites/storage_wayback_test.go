@@ -25,10 +25,12 @@ func TestOffsiteWayBack(t *testing.T) {
 	t.Run("every kind on the server's side", func(t *testing.T) { roundTripOnServer(everyKind(t, d, "server-side")) })
 	t.Run("every kind on the client's side", func(t *testing.T) { roundTripOnClient(everyKind(t, d, "client-side")) })
 	fixture.FollowManual(d, "backup", []fixture.Procedure{
-		{Name: "a namespace was deleted", Steps: []string{deleteNamespace, "wherry backup restore --evict"}, Want: "newest"},
-		{Name: "a claim was deleted long ago", Steps: []string{fixture.DeleteApplication + purge, "wherry backup restore photos --evict"},
-			Want: "saved"},
-		{Name: "a program has destroyed its data", Steps: []string{"true", "wherry backup restore photos --at $backup --evict"},
+		{Name: "a namespace was deleted", Steps: []string{deleteNamespace, fixture.Choosing("wherry restore --yes", "deleted")}, Want: "newest"},
+		{Name: "a claim was deleted long ago", Steps: []string{
+			fixture.DeleteApplication + purge,
+			"wherry restore pvc/photos --to last-backup --yes",
+		}, Want: "saved"},
+		{Name: "a program has destroyed its data", Steps: []string{"true", "wherry restore pvc/photos --to $backup --yes"},
 			Want: "saved"},
 	}, func() { d.Sh(testbed.Client, "wherry backup now") })
 }
@@ -62,7 +64,9 @@ func everyKind(t *testing.T, d *harness.Cluster, name string) fixture.Site {
 // backUpAndDelete backs up the site of everyKind, and deletes its namespace.
 func backUpAndDelete(s fixture.Site) {
 	s.Helper()
-	s.Do("wherry wait --timeout=5m --for=condition=Ready pod/a; wherry backup now a; wherry backup now cluster")
+	s.Do("wherry wait --timeout=5m --for=condition=Ready pod/a")
+	s.AwaitStamps(s.Namespace, "a")
+	s.Do("wherry backup now a; wherry backup now cluster")
 	s.Do("wherry delete --timeout=5m namespace " + s.Namespace)
 }
 
@@ -72,8 +76,8 @@ func roundTripOnServer(s fixture.Site) {
 	port := s.Do("wherry get service a -o jsonpath={.spec.ports[1].nodePort}")
 	backUpAndDelete(s)
 	s.Sh(testbed.Client, "wherry -n default create service nodeport taker --tcp=80 --node-port="+port)
-	s.Prints(`(?s)service/a gets new values for [^\n]*spec.ports\[1\].nodePort.*brought back volume`,
-		"wherry backup restore -n "+s.Namespace)
+	s.Prints(`(?s)service/a gets new values for [^\n]*spec.ports\[1\].nodePort.*restored volume`,
+		"wherry restore --yes -n "+s.Namespace)
 	s.Matches(harness.GitOps)
 
 	s.Manifests = regexp.MustCompile(`(?m)^.* # later\n`).ReplaceAllString(s.Manifests, "")
@@ -89,6 +93,6 @@ func roundTripOnServer(s fixture.Site) {
 func roundTripOnClient(s fixture.Site) {
 	s.Send("apply")
 	backUpAndDelete(s)
-	s.Prints("restored backup", "wherry backup restore --at 2999-01-01 -n "+s.Namespace)
+	s.Prints("restored backup", "wherry restore --to last-backup --yes -n "+s.Namespace)
 	s.Matches("")
 }

@@ -231,18 +231,18 @@ func TestComposeApplication(t *testing.T) {
 		t.Errorf("a bind mount is left:\n%s", list)
 	}
 	add("c", "rows=abc")
-	c.Do("wherry -n shop backup restore db-data --evict")
+	c.Do("compose restore pvc/db-data --to last-backup --yes")
 	visit("rows=ab cache=abc photo")
 
 	t.Log("down -v, and back from the trash")
 	volumes := strings.Fields(c.Do("wherry -n shop get pvc db-data redis-data -o jsonpath={..volumeName}"))
 	c.Do("compose down -v", "uploads  Kept", "db-data  Removed")
 	d.AwaitTrash(volumes...)
-	c.Do("wherry -n shop volume undelete db-data --from " + volumes[0] + "; compose up -d --size 64Mi")
+	c.Do("wherry -n shop restore pvc/db-data --yes --to " + volumes[0] + "; compose up -d --size 64Mi")
 	visit("rows=ab cache= photo")
 
 	t.Log("the namespace is lost")
-	c.Do("wherry backup now; wherry delete namespace shop; wherry backup restore --namespace shop --at 1s; compose up -d")
+	c.Do("wherry backup now; wherry delete namespace shop; wherry restore --namespace shop --to last-backup --yes; compose up -d")
 	visit("welcome rows=ab cache= photo")
 }
 

@@ -212,23 +212,23 @@ func (a *notesApp) undoByHand(t *testing.T) {
 	harness.Wherry(t, "-n", a.namespace, "set", "env", a.workload, "-c", "app", "VERSION=first")
 	harness.Eventually(t, func() error {
 		out, err := harness.TryWherry(t, "", "-n", a.namespace, "status") // fails, since there is a problem
-		if !strings.Contains(out, "rollout undo "+a.workload+" --with-data") {
+		if !strings.Contains(out, "restore "+a.workload+" --to before-update") {
 			return fmt.Errorf("status does not print the command: %s%w", out, err)
 		}
 		t.Log(out)
 		return nil
 	})
-	undo := []string{"-n", a.namespace, "rollout", "undo", a.workload, "--with-data"}
+	undo := []string{"-n", a.namespace, "restore", a.workload, "--to", "before-update"}
 	harness.Refused(t, "", undo, "--yes")
 	a.serves(t, "second")
 	out := harness.Wherry(t, append(undo, "--yes")...)
 	t.Log(out)
-	if !strings.Contains(out, "loses all that was written in the last") {
+	if !strings.Contains(out, "go to the trash") {
 		t.Errorf("the command does not say what is lost:\n%s", out)
 	}
 	a.notes = before
 	a.add(t, "first", "undone")
-	harness.Says(t, "data-notes-0-replaced", "-n", a.namespace, "volume", "list")
+	harness.Says(t, "before restore", "-n", a.namespace, "history", "pvc/data-notes-0")
 }
 
 // TestDataRollback updates an application to a version that destroys a table of PostgreSQL and never gets Ready. The old version

@@ -162,11 +162,11 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 256Mi}}}`)
 	m.run("wherry delete pod db")
 	m.is("No devices found", "dmsetup ls")
 	m.run("for image in " + dir + "/snapshots/*/image; do e2fsck -fn $image || exit; done")
-	m.run("wherry backup restore data")
+	m.run("wherry restore pvc/data --to last-backup --yes")
 	m.startPostgres()
 	m.checkPostgres(beforeBackup, afterBackup)
 
-	m.run("wherry delete pod db && wherry volume revert data first")
+	m.run("wherry delete pod db && wherry restore pvc/data --to first --yes")
 	m.startPostgres()
 	m.checkPostgres(first, last)
 

@@ -58,7 +58,7 @@ func TestScheduledBackups(t *testing.T) {
 	member.is("data", fmt.Sprintf(succeeded, "drill"))
 	set("backup-drill-schedule: never")
 	node.is("low", `cd "$(find /sys/fs/cgroup -type d -name backups)" && test "$(cat cpu.weight)" -lt 20 && echo low`)
-	member.run("wherry backup restore data --as old")
+	member.run("wherry restore pvc/data --to last-backup --as old --yes")
 	member.is("line", "wherry volume export old - | tar -xO ./user")
 	member.is("No problems", "wherry status")
 }
