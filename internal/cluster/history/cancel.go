@@ -48,7 +48,8 @@ func (s *Server) cancel(ctx context.Context, r *wherryv1.CancelRestoreRequest) (
 				continue
 			}
 			if restore.Phase == restorerecord.Undoing {
-				return transfers.Refuse(transfers.Busy, "the rollback of %s cannot be cancelled: wait for its end", restore.Plan.Update[0].Name)
+				return transfers.Refuse(transfers.Busy, "the rollback of %s cannot be cancelled: wait for its end",
+					restore.Plan.Update[0].Name)
 			}
 			restore.Cancel(user, time.Now())
 			cancelled = append(cancelled, restore)

@@ -22,9 +22,11 @@ import (
 // planData adds a step for each copy. Copies on nodes come first, because they decide where the other claims of their pods go.
 func planData(ctx context.Context, p *planner) error {
 	var onNodes, backups []points.Copy
+	p.ops.Planned = map[string]int64{}
 	for _, c := range p.copies {
 		if c.Form == points.Backup {
 			backups = append(backups, c)
+			p.ops.Planned[cmp.Or(p.As, c.Claim)] = c.Capacity
 		} else {
 			onNodes = append(onNodes, c)
 		}
@@ -154,8 +156,8 @@ func checkUsers(ctx context.Context, p *planner, step restorerecord.Step) error 
 	}
 	for _, workload := range p.workloads() {
 		if u := rollback.RecordOf(workload).Update; u != nil && u.Undoing() && savedobjects.Uses(workload, step.Claim) {
-			return transfers.Refuse(transfers.Busy, "%s is being rolled back: wait for the end, which `wherry status` reports if it is stuck",
-				p.nameOf(workload))
+			return transfers.Refuse(transfers.Busy,
+				"%s is being rolled back: wait for the end, which `wherry status` reports if it is stuck", p.nameOf(workload))
 		}
 	}
 	users, err := p.ops.Users(ctx, step.Claim)
@@ -188,8 +190,8 @@ func checkTrash(ctx context.Context, p *planner, step restorerecord.Step) error 
 	if err != nil || why == "" {
 		return err
 	}
-	return transfers.Refuse(transfers.NoRoom, "the present data of claim %s would be lost, because node %s does not keep deleted data (%s): "+
-		"choose another name with --as, or delete the claim first", step.Claim, claims.Home(pv), why)
+	return transfers.Refuse(transfers.NoRoom, "the present data of claim %s would be lost, because node %s does not keep "+
+		"deleted data (%s): choose another name with --as, or delete the claim first", step.Claim, claims.Home(pv), why)
 }
 
 // checkRoom refuses a plan unless each node has room for all the data that move to its trash.

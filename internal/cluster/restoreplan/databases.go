@@ -3,6 +3,7 @@ package restoreplan
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -48,9 +49,9 @@ const (
 
 // primaries returns the data of each database's primary. If the claims of a primary differ, the lowest value counts, so that no
 // replica is left out that may have the only data.
-func primaries(ctx context.Context, p *planner) (map[string]primaryData, error) {
+func primaries(ctx context.Context, p *planner, described []*corev1.PersistentVolumeClaim) (map[string]primaryData, error) {
 	all := map[string]primaryData{}
-	for _, claim := range savedClaims(p) {
+	for _, claim := range described {
 		if databaseOf(claim) == "" || ofReplica(claim) {
 			continue
 		}
@@ -72,13 +73,36 @@ func primaries(ctx context.Context, p *planner) (map[string]primaryData, error) 
 	return all, nil
 }
 
+// describedClaims returns the claims with their labels. If a namespace returns without its objects, the backups describe them.
+func describedClaims(ctx context.Context, p *planner) ([]*corev1.PersistentVolumeClaim, error) {
+	if len(p.saved) > 0 || !p.forNamespace() {
+		return savedClaims(p), nil
+	}
+	var all []*corev1.PersistentVolumeClaim
+	for _, c := range p.copies {
+		if c.Form != points.Backup {
+			continue
+		}
+		found, err := p.Repository.FindBackup(ctx, p.Namespace, c.Claim, c.ID)
+		if err != nil {
+			return nil, fmt.Errorf("backup %s of claim %s: %w", c.ID, c.Claim, err)
+		}
+		all = append(all, found.Series.Claim)
+	}
+	return all, nil
+}
+
 // omitReplicas leaves out the claims of the replicas that the operator has to clone.
 func omitReplicas(ctx context.Context, p *planner) error {
-	data, err := primaries(ctx, p)
+	described, err := describedClaims(ctx, p)
 	if err != nil {
 		return err
 	}
-	for _, claim := range savedClaims(p) {
+	data, err := primaries(ctx, p, described)
+	if err != nil {
+		return err
+	}
+	for _, claim := range described {
 		primary := data[databaseOf(claim)]
 		if !ofReplica(claim) || primary == primaryOther {
 			continue

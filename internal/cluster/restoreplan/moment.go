@@ -62,7 +62,7 @@ func warnOfOtherData(p *planner, workload api.Object) {
 	if !usesRestored(p, workload) && !p.hasMoment() {
 		return
 	}
-	for _, claim := range p.kept() {
+	for _, claim := range p.unrestored() {
 		if savedobjects.Uses(workload, claim) {
 			p.ops.Warn("claim %s of %s keeps its present data, which are of a different moment", claim, p.nameOf(workload))
 		}
@@ -122,7 +122,8 @@ func warnOfNodes(ctx context.Context, p *planner) error {
 		for _, other := range siblings {
 			if other.Node != step.Target.Node && !claims.Replicated(other.Volume) && rollback.NodeReady(other.Node, p.State.Lookup) {
 				p.ops.Warn("claim %s returns on node %s, but its pods also need claim %s: afterwards run "+
-					"`wherry -n %s volume move %[1]s %[5]s --evict`", step.Claim, step.Target.Node, other.Claim.Name, p.Namespace, other.Node)
+					"`wherry -n %s volume move %[1]s %[5]s --evict`",
+					step.Claim, step.Target.Node, other.Claim.Name, p.Namespace, other.Node)
 				break
 			}
 		}

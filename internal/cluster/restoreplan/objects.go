@@ -197,7 +197,7 @@ func retainedVolume(ctx context.Context, p *planner, claim *corev1.PersistentVol
 // keepsData reports whether a workload uses claims, and none of them returns. An earlier version might not understand their data.
 func keepsData(p *planner, workload api.Object) bool {
 	uses := func(claim string) bool { return savedobjects.Uses(workload, claim) }
-	return slices.ContainsFunc(p.kept(), uses) && !usesRestored(p, workload)
+	return slices.ContainsFunc(p.unrestored(), uses) && !usesRestored(p, workload)
 }
 
 func usesRestored(p *planner, workload api.Object) bool {

@@ -142,8 +142,8 @@ func (p *planner) restores(claim string) bool {
 // exists reports whether the namespace has a claim now.
 func (p *planner) exists(claim string) bool { return p.History.Claims[claim] != "" }
 
-// kept returns the present claims whose data do not return.
-func (p *planner) kept() []string {
+// unrestored returns the present claims whose data do not return.
+func (p *planner) unrestored() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.History.Claims)), p.restores)
 }
 

@@ -69,8 +69,8 @@ func deletedData(ctx context.Context, p *planner, c points.Copy) (*transfers.Del
 		return d.Name == c.Handle && d.Node == c.Node && d.Retained() == (c.Form == points.Volume)
 	})
 	if i < 0 {
-		return nil, transfers.Refuse(transfers.NoData, "node %s does not offer volume %s of claim %s now: try again, or choose another point",
-			c.Node, c.Handle, c.Claim)
+		return nil, transfers.Refuse(transfers.NoData,
+			"node %s does not offer volume %s of claim %s now: try again, or choose another point", c.Node, c.Handle, c.Claim)
 	}
 	data := &all[i]
 	if !data.Released || !metav1.HasAnnotation(data.ObjectMeta, claims.HasData) {
@@ -134,7 +134,9 @@ func isRetained(pv *corev1.PersistentVolume) bool {
 
 // checkUndeletedRoom checks the space that the trash has released. Without that space, the data are still safer outside the trash,
 // unless they replace a volume on which pods can run. former may be nil.
-func checkUndeletedRoom(ctx context.Context, p *planner, t transfers.Target, data *transfers.Deleted, former *corev1.PersistentVolume) error {
+func checkUndeletedRoom(
+	ctx context.Context, p *planner, t transfers.Target, data *transfers.Deleted, former *corev1.PersistentVolume,
+) error {
 	need := transfers.Demand{Bytes: t.Volume.Spec.Capacity.Storage().Value(), Undeletes: data.Name}
 	noRoom := p.ops.CheckNode(ctx, data.Node, need)
 	switch {

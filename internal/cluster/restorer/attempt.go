@@ -64,7 +64,7 @@ func (a *attempt) halt(why string) {
 }
 
 func (a *attempt) step(ctx context.Context) error {
-	switch {
+	switch changed := overwritten(a.Restore, a.snap); {
 	case a.lostNamespace():
 		a.end(restorerecord.Dismissed, "the namespace was deleted")
 	case a.Phase == restorerecord.Failed:
@@ -74,8 +74,8 @@ func (a *attempt) step(ctx context.Context) error {
 		a.halt("the cluster's state was restored or taken over meanwhile, so the restore may have gone further than its record")
 	case a.API.Authorize(a.User, restorerecord.Everything, "*") != nil:
 		a.halt(fmt.Sprintf("user %q is no longer a cluster administrator", a.User.Name))
-	case a.overwritten() != "":
-		a.halt("the restored template of " + a.overwritten() + " was changed again: suspend the tool that manages it")
+	case changed != "":
+		a.halt("the restored template of " + changed + " was changed again: suspend the tool that manages it")
 	case a.unfenced != nil:
 		return a.unfenced
 	default:

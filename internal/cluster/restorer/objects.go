@@ -185,14 +185,14 @@ func (a *attempt) update(ctx context.Context, o savedobjects.Object) error {
 	return a.change(ctx, o.Key(), func(present api.Object) error {
 		next := o.Reverted(present)
 		if next == nil {
-			a.noteTemplate(o.String(), present)
+			noteTemplate(a.Restore, o.String(), present)
 			return nil
 		}
 		if err := restorerecord.KeepReplaced(ctx, a.Store, a.Point(), o.Key(), present); err != nil {
 			return err
 		}
 		written, err := a.write.KeepOwners().Update(ctx, next)
-		a.noteTemplate(o.String(), written)
+		noteTemplate(a.Restore, o.String(), written)
 		return err
 	})
 }

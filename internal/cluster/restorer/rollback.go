@@ -76,7 +76,8 @@ func (a *attempt) awaitUndo() error {
 	switch {
 	case hasRequest(w):
 	case update != nil && update.Problem != "": // the engine keeps trying, and status reports that
-		a.end(restorerecord.Dismissed, "the rollback is stuck, and its pods are stopped: "+update.Problem+". `wherry status` has the remedy")
+		a.end(restorerecord.Dismissed,
+			"the rollback is stuck, and its pods are stopped: "+update.Problem+". `wherry status` has the remedy")
 	case update != nil && update.Undoing():
 	case update != nil || record.Current != a.Plan.Revision:
 		a.end(restorerecord.Failed, "nothing was rolled back: "+cmp.Or(record.Refusal, "`wherry events` says why"))

@@ -52,7 +52,7 @@ func (a *attempt) isOutdated(pod *corev1.Pod) bool {
 	}
 	if owner.Kind == "Job" {
 		job, exists := a.snap.Lookup(api.Key{Resource: "jobs.batch", Namespace: a.namespace, Name: owner.Name}).(*batchv1.Job)
-		return exists && a.isOutdatedJob(job)
+		return exists && isOutdatedJob(a.Restore, job)
 	}
 	kind, name := podstate.Workload(pod)
 	workload := api.Key{Resource: podstate.WorkloadResource(kind), Namespace: a.namespace, Name: name}
@@ -65,7 +65,7 @@ func (a *attempt) isOutdated(pod *corev1.Pod) bool {
 func (a *attempt) switchWorkload(ctx context.Context, obj api.Object) (bool, error) {
 	if w, rollsBack := rollback.Of(obj); rollsBack {
 		if subject, withheld := w.Withheld(rollback.RecordOf(w), a.snap.Lookup); withheld {
-			return false, a.proceed(ctx, w, cmp.Or(subject, a.revisionOf(w)))
+			return false, a.proceed(ctx, w, cmp.Or(subject, revisionOf(a.snap, w)))
 		}
 	}
 	switch w := obj.(type) {
@@ -100,12 +100,12 @@ func (a *attempt) stopReplicaSets(ctx context.Context, d *appsv1.Deployment) (bo
 }
 
 // revisionOf returns the revision of a workload's template, or "" if it has none yet.
-func (a *attempt) revisionOf(w rollback.Workload) string {
+func revisionOf(snap *store.Snapshot, w rollback.Workload) string {
 	if set, ok := w.Object.(*appsv1.StatefulSet); ok && set.Status.ObservedGeneration >= set.Generation {
 		return set.Status.UpdateRevision
 	}
-	for stored := range a.snap.Scan("replicasets.apps", a.namespace, api.Key{}) {
-		set, ok := a.snap.Lookup(stored.Key).(*appsv1.ReplicaSet)
+	for stored := range snap.Scan("replicasets.apps", w.GetNamespace(), api.Key{}) {
+		set, ok := snap.Lookup(stored.Key).(*appsv1.ReplicaSet)
 		if ok && metav1.IsControlledBy(set, w) && equality.Semantic.DeepEqual(rollback.ReplicaSetTemplate(set), w.Template) {
 			return set.Name
 		}
@@ -114,21 +114,21 @@ func (a *attempt) revisionOf(w rollback.Workload) string {
 }
 
 // isOutdatedJob reports whether an unfinished Job may run the replaced version, such as its migration, on the restored data.
-func (a *attempt) isOutdatedJob(job *batchv1.Job) bool {
+func isOutdatedJob(r *restorerecord.Restore, job *batchv1.Job) bool {
 	named := func(name string) func(restorerecord.Ref) bool {
 		return func(ref restorerecord.Ref) bool { return ref.Name == name }
 	}
 	ended := func(c batchv1.JobCondition) bool {
 		return c.Type != batchv1.JobSuspended && c.Status == corev1.ConditionTrue
 	}
-	usesData := slices.ContainsFunc(a.Claims(), func(claim string) bool { return savedobjects.Uses(job, claim) })
-	if !usesData || slices.ContainsFunc(job.Status.Conditions, ended) || slices.ContainsFunc(a.Plan.Create, named("job/"+job.Name)) {
+	usesData := slices.ContainsFunc(r.Claims(), func(claim string) bool { return savedobjects.Uses(job, claim) })
+	if !usesData || slices.ContainsFunc(job.Status.Conditions, ended) || slices.ContainsFunc(r.Plan.Create, named("job/"+job.Name)) {
 		return false
 	}
 	if owner := metav1.GetControllerOf(job); owner != nil && owner.Kind == "CronJob" {
-		return slices.ContainsFunc(a.Plan.Update, named("cronjob/"+owner.Name))
+		return slices.ContainsFunc(r.Plan.Update, named("cronjob/"+owner.Name))
 	}
-	return len(a.Plan.Update) > 0
+	return len(r.Plan.Update) > 0
 }
 
 // suspendJobs suspends the outdated Jobs, whose templates cannot change. It reports whether they all were suspended already.
@@ -136,7 +136,7 @@ func (a *attempt) suspendJobs(ctx context.Context) (bool, error) {
 	all, err := store.List[*batchv1.Job](a.snap, "jobs.batch", a.namespace)
 	suspended := true
 	for _, job := range all {
-		if ptr.Deref(job.Spec.Suspend, false) || !a.isOutdatedJob(job) {
+		if ptr.Deref(job.Spec.Suspend, false) || !isOutdatedJob(a.Restore, job) {
 			continue
 		}
 		next := job.DeepCopy()
@@ -162,20 +162,20 @@ func specHash(obj api.Object) string {
 }
 
 // noteTemplate records the template with which a workload has returned. obj may be nil, or no workload.
-func (a *attempt) noteTemplate(name string, obj api.Object) {
+func noteTemplate(r *restorerecord.Restore, name string, obj api.Object) {
 	if hash := specHash(obj); hash != "" {
-		if a.Templates == nil {
-			a.Templates = map[string]string{}
+		if r.Templates == nil {
+			r.Templates = map[string]string{}
 		}
-		a.Templates[name] = hash
+		r.Templates[name] = hash
 	}
 }
 
 // overwritten returns a workload whose template has changed since it has returned, or "".
-func (a *attempt) overwritten() string {
-	for _, ref := range a.Plan.Returning() {
-		written := a.Templates[ref.Name]
-		if present := specHash(a.snap.Lookup(ref.Key)); written != "" && present != "" && present != written {
+func overwritten(r *restorerecord.Restore, snap *store.Snapshot) string {
+	for _, ref := range r.Plan.Returning() {
+		written := r.Templates[ref.Name]
+		if present := specHash(snap.Lookup(ref.Key)); written != "" && present != "" && present != written {
 			return ref.Name
 		}
 	}

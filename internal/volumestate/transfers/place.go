@@ -157,6 +157,11 @@ func (c *Client) demandOfPods(ctx context.Context, claim string, need Demand) (_
 		return need, nil, err
 	}
 	need.Pods = group.Pods
+	for _, name := range group.Claims[1:] {
+		if !slices.ContainsFunc(siblings, func(t Target) bool { return t.Claim.Name == name }) {
+			need.Bytes += c.Planned[name]
+		}
+	}
 	for _, other := range siblings {
 		node := claims.LocalNode(other.Volume)
 		switch lost, err := c.Lost(ctx, node); {

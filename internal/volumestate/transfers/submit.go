@@ -185,16 +185,10 @@ func (c *Client) Update(
 
 // Await waits for the end of a transfer.
 func (c *Client) Await(ctx context.Context, r Ref) error {
-	return c.Follow(ctx, r, func(claims.Transfer) bool { return false })
+	return c.Watch(ctx, r, func(*corev1.PersistentVolume) bool { return false })
 }
 
-// Follow waits until a transfer is done, or has come far enough. It reports the problems that delay the
-// transfer.
-func (c *Client) Follow(ctx context.Context, r Ref, enough func(claims.Transfer) bool) error {
-	return c.Watch(ctx, r, func(pv *corev1.PersistentVolume) bool { return enough(claims.TransferOf(pv)) })
-}
-
-// Watch is Follow for a condition on the whole volume.
+// Watch waits until a transfer is done, or its volume has come far enough. It reports the problems that delay the transfer.
 func (c *Client) Watch(ctx context.Context, r Ref, enough func(*corev1.PersistentVolume) bool) error {
 	var reported string
 	for {
@@ -236,7 +230,7 @@ func (r Ref) Outcome(t claims.Transfer) (ended bool, err error) {
 	}
 }
 
-// Describe puts the name of the work before an error of Follow.
+// Describe puts the name of the work before an error of Watch.
 func Describe(work string, err error) error {
 	if errors.Is(err, ErrGivenUp) {
 		return fmt.Errorf("%s %w", work, err)

@@ -53,6 +53,8 @@ type Client struct {
 	Objects   Objects
 	Nodes     Nodes
 	Namespace string
+	// Planned has the sizes of the claims that the caller is about to give volumes. A pod's first claim leaves room for them.
+	Planned map[string]int64
 	// Report may be nil.
 	Report Reporter
 	// ValidateOnly makes every write a dry run.
