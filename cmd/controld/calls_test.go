@@ -66,9 +66,7 @@ func publicCalls(b *callsBed) []publicCall {
 	archived, archive := testImage(b.t)
 	return []publicCall{
 		{"Backups.ConfigureBackups", administrators, &wherryv1.ConfigureBackupsRequest{Address: b.backups, Passphrase: "new"}},
-		{"Backups.FindBackup", administrators, &wherryv1.FindBackupRequest{Namespace: "victim", Claim: "private-claim"}},
 		{"Backups.ListBackups", administrators, &wherryv1.ListBackupsRequest{}},
-		{"Backups.ReadNamespace", administrators, &wherryv1.ReadNamespaceRequest{Namespace: "victim"}},
 		{"Backups.RunBackups", administrators,
 			&wherryv1.RunBackupsRequest{Task: wherryv1.BackupTask_BACKUP_TASK_BACKUP, Series: []string{"cluster"}}},
 
@@ -97,6 +95,10 @@ func publicCalls(b *callsBed) []publicCall {
 
 		{"History.ListRestorePoints", viewers, &wherryv1.ListRestorePointsRequest{Namespace: "victim"}},
 		{"History.ListRestorePoints", tenants, &wherryv1.ListRestorePointsRequest{Namespace: "other"}},
+		{"History.Restore", administrators, &wherryv1.RestoreRequest{Namespace: "victim"}},
+		{"History.Restore", administrators, &wherryv1.RestoreRequest{Namespace: "other"}},
+		{"History.CancelRestore", administrators, &wherryv1.CancelRestoreRequest{Namespace: "victim"}},
+		{"History.CancelRestore", administrators, &wherryv1.CancelRestoreRequest{Namespace: "other"}},
 
 		{"Images.ExportImage", administrators, &wherryv1.ExportImageRequest{Node: "n2", Reference: image}},
 		{"Images.ImportImages", administrators, &wherryv1.ImportImagesRequest{Data: archive}},
@@ -155,7 +157,6 @@ func publicCalls(b *callsBed) []publicCall {
 		{"Volumes.ExportVolume", administrators, &wherryv1.ExportVolumeRequest{Namespace: "victim", Claim: "private-local"}},
 		{"Volumes.ImportVolume", administrators, &wherryv1.ImportVolumeRequest{Namespace: "victim", Claim: "new", Capacity: "32Mi"}},
 		{"Volumes.ImportVolume", administrators, &wherryv1.ImportVolumeRequest{Namespace: "victim", Claim: "private-local"}},
-		{"Volumes.InspectVolume", administrators, &wherryv1.InspectVolumeRequest{Volume: "private-local"}},
 		{"Volumes.ListDeletedVolumes", administrators, &wherryv1.ListDeletedVolumesRequest{Namespace: "victim"}},
 		{"Volumes.ListVolumes", administrators, &wherryv1.ListVolumesRequest{Namespace: "victim"}},
 		{"Volumes.ListVolumes", administrators, &wherryv1.ListVolumesRequest{}},
@@ -299,9 +300,9 @@ func (b *callsBed) checkAccess(t *testing.T, m protoreflect.MethodDescriptor, ro
 // checkHarmless checks that a read, or a write with validate_only, succeeds and changes nothing.
 func (b *callsBed) checkHarmless(t *testing.T, m protoreflect.MethodDescriptor, row publicCall) {
 	_, err := b.callHarmlessly(t, b.admin, m, validating(row.request))
-	needsBackup := row.method == "Backups.FindBackup" || row.method == "Backups.ReadNamespace" // there is none
-	lacksBackup := needsBackup && slices.Contains([]codes.Code{codes.NotFound, codes.FailedPrecondition}, status.Code(err))
-	if err != nil && !lacksBackup {
+	needsPoint := row.method == "History.Restore" || row.method == "History.CancelRestore" // there is none
+	lacksPoint := needsPoint && slices.Contains([]codes.Code{codes.NotFound, codes.FailedPrecondition}, status.Code(err))
+	if err != nil && !lacksPoint {
 		t.Errorf("the administrator sent {%.200v}: %v", validating(row.request), err)
 	}
 }

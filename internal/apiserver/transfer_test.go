@@ -146,6 +146,57 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`)
 	}
 }
 
+func TestOnlyTheControlPlaneWritesTransfers(t *testing.T) {
+	type volume = *corev1.PersistentVolume
+	idle := func(v volume) volume { return v }
+	begun := func(v volume) volume {
+		next, _ := claims.Begin(v, "n1", claims.Transfer{Kind: claims.Restore}) // nothing stands in its way
+		return next
+	}
+	ended := func(v volume) volume { return claims.Advance(begun(v)) }
+	forgotten := func(v volume) volume {
+		delete(v.Annotations, claims.TransferAnnotation)
+		return v
+	}
+	labelled := func(v volume) volume {
+		metav1.SetMetaDataLabel(&v.ObjectMeta, "a", "b")
+		return v
+	}
+	c := local(t)
+	claim := c.read("persistentvolumeclaims", `{metadata: {namespace: demo, name: data},
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`).(*corev1.PersistentVolumeClaim)
+	for _, tt := range []struct {
+		name string
+		// stored is nil for a new volume.
+		stored, written func(volume) volume
+		want            error
+	}{
+		{"create", nil, begun, apierr.ErrForbidden},
+		{"begin", idle, begun, apierr.ErrForbidden},
+		{"replace", begun, begun, apierr.ErrForbidden},
+		{"end", begun, claims.Advance, apierr.ErrForbidden},
+		{"remove", begun, forgotten, apierr.ErrForbidden},
+		{"label", begun, labelled, nil},
+		{"create-ended", nil, ended, nil},
+		{"remove-ended", ended, forgotten, nil},
+	} {
+		v := claims.LocalVolume(tt.name, claim, &storagev1.StorageClass{}, "n1")
+		target := api.Target{Version: "v1", Resource: "persistentvolumes"}
+		var err error
+		if tt.stored == nil {
+			_, err = c.api.Create(t.Context(), admin, target, tt.written(v), api.WriteOptions{})
+		} else {
+			stored, failed := c.api.As(admin).Create(t.Context(), tt.stored(v))
+			wants(t, failed, nil, "")
+			target.Name = v.Name
+			_, err = c.api.Update(t.Context(), admin, target, tt.written(stored.(volume).DeepCopy()), api.WriteOptions{})
+		}
+		if !errors.Is(err, tt.want) {
+			t.Errorf("%s: got %v, want %v", tt.name, err, tt.want)
+		}
+	}
+}
+
 func TestMoveCannotBeForgotten(t *testing.T) {
 	c := local(t)
 	claim := c.read("persistentvolumeclaims", `{metadata: {namespace: demo, name: data},

@@ -2,8 +2,11 @@ package cli
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +17,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/cli-runtime/pkg/genericclioptions"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 )
@@ -81,10 +86,9 @@ func backupsIn(namespace string, c *fakeCatalog, out io.Writer) *backups {
 		console: newConsole(genericiooptions.IOStreams{Out: out, ErrOut: out}),
 		flags:   &genericclioptions.ConfigFlags{Namespace: &namespace},
 	}
-	b := &backups{session: s, client: c, v: &volumes{}}
-	b.v.namespace = "shop"
+	b := &backups{session: s, client: c, namespace: "shop"}
 	if namespace != "" {
-		b.v.namespace = namespace
+		b.namespace = namespace
 	}
 	return b
 }
@@ -146,9 +150,17 @@ func TestBackupList(t *testing.T) {
 	const projectLabel = "compose.wherry.dev/project"
 	const record = `{"project": "mail", "mounts": [{"service": "imap", "node": "n1", "hostPath": "/srv/mail"}]}`
 	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "mail", Labels: map[string]string{projectLabel: "mail"}}}
-	v, _, _ := fakeVolumes(t, answers{"namespaces/mail/configmaps": &corev1.ConfigMapList{Items: []corev1.ConfigMap{
-		{ObjectMeta: metav1.ObjectMeta{Namespace: "mail"}, Data: map[string]string{"record.json": record}},
-	}}, "namespaces/mail": namespace})
+	answers := map[string]any{
+		"/api/v1/namespaces/mail": namespace,
+		"/api/v1/namespaces/mail/configmaps": &corev1.ConfigMapList{Items: []corev1.ConfigMap{
+			{ObjectMeta: metav1.ObjectMeta{Namespace: "mail"}, Data: map[string]string{"record.json": record}},
+		}},
+	}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(answers[r.URL.Path])
+	}))
+	defer server.Close()
 	for _, c := range []struct {
 		name, namespace string
 		args            []string
@@ -167,7 +179,7 @@ func TestBackupList(t *testing.T) {
 	} {
 		var out strings.Builder
 		b := backupsIn(c.namespace, &fakeCatalog{}, &out)
-		b.v.kube = v.kube
+		b.kube = kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL})
 		if err := b.printList(t.Context(), c.args); err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}

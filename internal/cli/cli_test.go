@@ -334,7 +334,7 @@ func TestCommands(t *testing.T) {
 		{args: "cluster nodes remove n1",
 			out: "node n1 removed; before it joins again, stop noded there and run `noded leave`, which keeps the data of its claims\n" +
 				"It has the data of 1 claim. The pods wait until it joins again, or until you restore the data:\n" +
-				"  wherry -n shop backup restore data\n"},
+				"  wherry -n shop restore pvc/data --to last-backup\n"},
 		{args: "cluster rotate-token-key", out: "new tokens are signed with key abc; tokens signed with 2 keys are accepted\n"},
 		{args: "image list",
 			alsoIn: "n1     web:latest      0123456789ab   3Mi    pulled\nn2     web@sha256:ff   ff             25Mi   pulled\n"},

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"time"
@@ -14,18 +13,13 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-// flakyVolumes loses its connection after it has stored a move, and fails every look with inspection.
+// flakyVolumes loses its connection after it has stored a move.
 type flakyVolumes struct {
 	wherryv1.UnimplementedVolumesServer
-	inspection error
 }
 
 func (f flakyVolumes) client(t *testing.T) wherryv1.VolumesClient {
 	return wherryv1.NewVolumesClient(testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterVolumesServer(s, f) }))
-}
-
-func (f flakyVolumes) InspectVolume(context.Context, *wherryv1.InspectVolumeRequest) (*wherryv1.InspectVolumeResponse, error) {
-	return nil, f.inspection
 }
 
 func (flakyVolumes) MoveVolume(r *wherryv1.MoveVolumeRequest, stream wherryv1.Volumes_MoveVolumeServer) error {
@@ -43,18 +37,5 @@ func TestVolumeReconnectOnlyFollows(t *testing.T) {
 	r := &wherryv1.MoveVolumeRequest{}
 	if err := c.move(t.Context(), flakyVolumes{}.client(t), r, time.Minute); !errors.Is(err, apierr.ErrBadRequest) {
 		t.Errorf("got %v, want the answer to follow_only", err)
-	}
-}
-
-func TestVolumeLookKeepsRefusalsOfTheCaller(t *testing.T) {
-	for given, want := range map[apierr.Kind]apierr.Kind{
-		apierr.ErrForbidden:       apierr.ErrForbidden,
-		apierr.ErrTooManyRequests: apierr.ErrTooManyRequests,
-		apierr.ErrNotFound:        apierr.ErrUnavailable,
-	} {
-		service := flakyVolumes{inspection: apierr.New(given, "no")}.client(t)
-		if err := inspect(t.Context(), service, "n1", "pvc-b"); !errors.Is(err, want) {
-			t.Errorf("%s: got %v, want %s", given, err, want)
-		}
 	}
 }

@@ -30,6 +30,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
+	"github.com/wherry-project/wherry/internal/cluster/restorer"
 	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/controllers/volumetransfer"
 	"github.com/wherry-project/wherry/internal/dispatch/routefeed"
@@ -151,6 +152,10 @@ func (c *testCluster) controlLoops(tokens *authn.Accounts) []daemon.Part {
 		Log:  discard,
 	})
 	parts = slices.DeleteFunc(parts, func(p daemon.Part) bool { return p.Name == volumetransfer.Identity.Name })
+	restores := &restorer.Restorer{Store: c.store, API: c.api, Self: testcluster.Admin, Rewound: func(*store.Snapshot) uint64 { return 0 }}
+	parts = append(parts, daemon.Ready("restores", func(ctx context.Context) error {
+		return restores.Controller().Run(ctx, c.store, discard)
+	}))
 	return append(parts, daemon.Ready("aggregated APIs", aggregated.Run))
 }
 

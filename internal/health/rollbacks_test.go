@@ -68,7 +68,7 @@ func rollbackScenarios() []scenario {
 			says:    "the host's network or ports",
 			prepare: applying(withData("image: good"+hostPort, "")),
 			cause:   failingUpdate(withData("image: crash"+hostPort, "")),
-			blanks:  []string{"--with-data", "--with-data --yes --wait=false"}, // the time stands still during a command
+			blanks:  []string{"before-update", "before-update --yes"},
 		},
 		{
 			name:    "the data of an update cannot return",

@@ -35,6 +35,7 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
 // TestMain is the command wherry if the test program is called by that name.
@@ -128,7 +129,13 @@ func (c *testCluster) serve(address string) (stop func()) {
 	wherryv1.RegisterClusterServer(rpc, clusterService{cluster: c})
 	wherryv1.RegisterBackupsServer(rpc, backupService{cluster: c})
 	admin := func(context.Context) (api.User, error) { return testcluster.Admin, nil }
-	wherryv1.RegisterHistoryServer(rpc, &history.Server{Store: c.store, Nodes: emptyDisks{}, Identify: admin, Authorize: c.api.Authorize})
+	wherryv1.RegisterHistoryServer(rpc, historyService{&history.Server{
+		Store:     c.store,
+		Nodes:     emptyDisks{},
+		As:        func(u api.User) transfers.Objects { return c.api.As(u) },
+		Identify:  admin,
+		Authorize: c.api.Authorize,
+	}})
 	wherryv1.RegisterVolumesServer(rpc, &volumeservice.Service{
 		Identify:  admin,
 		Authorize: c.api.Authorize,
@@ -152,6 +159,28 @@ func (c *testCluster) serve(address string) (stop func()) {
 		server.CloseClientConnections()
 		server.Close()
 	}
+}
+
+// historyService does not follow a restore, because the time stands still during a command.
+type historyService struct{ *history.Server }
+
+func (s historyService) Restore(r *wherryv1.RestoreRequest, out wherryv1.History_RestoreServer) error {
+	first := &firstResponse{History_RestoreServer: out}
+	if err := s.Server.Restore(r, first); !first.sent {
+		return err
+	}
+	return nil
+}
+
+// firstResponse ends a call after its first response.
+type firstResponse struct {
+	wherryv1.History_RestoreServer
+	sent bool
+}
+
+func (f *firstResponse) Send(resp *wherryv1.RestoreResponse) error {
+	f.sent = f.History_RestoreServer.Send(resp) == nil
+	return io.EOF
 }
 
 // emptyDisks stands for nodes that answer each call with an empty message or stream.

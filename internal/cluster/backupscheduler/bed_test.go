@@ -301,7 +301,8 @@ func (b *bed) restoreControlPlane(at time.Time) error {
 	b.Helper()
 	b.stopLeader()
 	repo := fakeRestic{bed: b, name: job.StateRepository, password: statePassword}
-	newest, err := states{repository: repo, kinds: kindTable()}.newest(b.Context(), at, func(*store.Snapshot) bool { return true })
+	query := backupcatalog.NamespaceQuery{LatestTime: at}
+	_, newest, err := states{repository: repo, kinds: kindTable()}.newest(b.Context(), query, func(*store.Snapshot) bool { return true })
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package backupscheduler
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -47,13 +49,12 @@ func stateWithForgery(b *bed) string {
 
 // readShop returns the objects that a restore of the namespace would create.
 func readShop(b *bed) (string, error) {
-	out := &stream[wherryv1.ReadNamespaceResponse]{ctx: b.Context()}
-	err := b.scheduler.ReadNamespace(&wherryv1.ReadNamespaceRequest{Namespace: shop}, out)
-	var objects strings.Builder
-	for _, r := range out.sent {
-		objects.WriteString(r.GetObjectJson())
+	found, err := b.scheduler.ReadNamespace(b.Context(), backupcatalog.NamespaceQuery{Name: shop})
+	if err != nil {
+		return "", err
 	}
-	return objects.String(), err
+	objects, err := json.Marshal(found.Objects)
+	return string(objects), err
 }
 
 func newHostileBed(t *testing.T) *hostileBed {
@@ -146,13 +147,13 @@ func (h *hostileBed) runEverything() (failures string) {
 
 // restoreVictim restores the newest backup of n1's claim, and returns the failure.
 func (h *hostileBed) restoreVictim() string {
-	found, err := h.scheduler.FindBackup(h.Context(), &wherryv1.FindBackupRequest{Namespace: shop, Claim: "victim"})
+	found, err := h.scheduler.FindBackup(h.Context(), shop, "victim", "")
 	if err != nil {
 		return err.Error()
 	}
-	id := found.GetGeneration().GetId()
+	id := found.Generation.ID
 	h.equal("the forged backup is chosen", id == snapshotID(forgedSnapshot), false)
-	h.requestRestore(h.victim, found.GetSeries(), id)
+	h.requestRestore(h.victim, found.Series.Name, id)
 	e := h.entry(h.victim)
 	err = h.view().restore(h.Context(), e, claims.TransferOf(e.Volume))
 	h.equal("the data after the restore", h.read(h.victim), "n1:"+secret)
@@ -229,9 +230,9 @@ func TestReplayIsNoticed(t *testing.T) {
 		h.repositories = h.earlier
 		_, err := readShop(h.bed)
 		h.says("a restore of the namespace", messageOf(err), "is missing from")
-		found, err := h.scheduler.FindBackup(h.Context(), &wherryv1.FindBackupRequest{Namespace: shop, Claim: "victim"})
+		found, err := h.scheduler.FindBackup(h.Context(), shop, "victim", "")
 		h.no(err)
-		h.says("a restore of the claim", strings.Join(found.GetWarnings(), "; "), "00000002 is missing")
+		h.says("a restore of the claim", strings.Join(found.Warnings, "; "), "00000002 is missing")
 		for _, series := range []string{job.StateRepository, h.victim} {
 			h.do(view.drill, series)
 			h.says("the drill of "+series, h.entry(series).Drill.Error, "00000002 is missing")

@@ -2,7 +2,6 @@ package backupscheduler
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"strings"
 	"sync"
@@ -16,7 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/base/prototime"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
@@ -36,13 +35,11 @@ func TestOnlyAdministratorsMayCall(t *testing.T) {
 		b.user = api.User{Name: "editor"}
 		_, configure := b.scheduler.ConfigureBackups(b.Context(), nil)
 		_, list := b.scheduler.ListBackups(b.Context(), nil)
-		_, find := b.scheduler.FindBackup(b.Context(), nil)
 		_, probe := b.scheduler.ProbeLocation(b.Context(), nil)
 		_, start := runBackups(b, b.scheduler, wherryv1.BackupTask_BACKUP_TASK_BACKUP, job.StateRepository)
-		read := b.scheduler.ReadNamespace(nil, &stream[wherryv1.ReadNamespaceResponse]{ctx: b.Context()})
 		for call, err := range map[string]error{
-			"ConfigureBackups": configure, "ListBackups": list, "FindBackup": find,
-			"ProbeLocation": probe, "RunBackups": start, "ReadNamespace": read,
+			"ConfigureBackups": configure, "ListBackups": list,
+			"ProbeLocation": probe, "RunBackups": start,
 		} {
 			if !errors.Is(err, apierr.ErrForbidden) {
 				b.Errorf("%s: got %v, want Forbidden", call, err)
@@ -190,7 +187,7 @@ func TestFindBackup(t *testing.T) {
 				b.deleteClaim(series)
 				b.backUp(b.addClaim("data", "n1"), "new", fromClone)
 			},
-			want: "1", warning: "earlier volumes",
+			want: "1",
 		},
 		{
 			name:    "the disk is not mounted",
@@ -201,14 +198,16 @@ func TestFindBackup(t *testing.T) {
 		run(t, c.name, func(b *bed) {
 			c.arrange(b, fourNights(b))
 			b.backUp(b.addClaim("other", "n1"), "other", fromClone)
-			r := &wherryv1.FindBackupRequest{Namespace: shop, Claim: "data", Id: c.id}
-			if c.ago != 0 {
-				r.LatestTime = prototime.Stamp(b.clock().Add(-day - c.ago))
+			found, err := b.scheduler.FindBackup(b.Context(), shop, "data", c.id)
+			if c.ago != 0 { // as the recovery of a cluster chooses
+				var chosen choice
+				ofData := func(e *backupcatalog.Entry) bool { return e.Claim.Name == "data" }
+				chosen, err = b.view().choose(b.Context(), b.clock().Add(-day-c.ago), "", ofData)
+				found = backupcatalog.Found{Generation: chosen.generation, Warnings: chosen.suspicions()}
 			}
-			resp, err := b.scheduler.FindBackup(b.Context(), r)
 			b.says("error", messageOf(err), c.refusal)
-			b.equal("backup", numbers([]string{resp.GetGeneration().GetId()}), c.want)
-			b.says("warnings", strings.Join(resp.GetWarnings(), "; "), c.warning)
+			b.equal("backup", numbers([]string{found.Generation.ID}), c.want)
+			b.says("warnings", strings.Join(found.Warnings, "; "), c.warning)
 		})
 	}
 }
@@ -224,20 +223,20 @@ func TestReadNamespace(t *testing.T) {
 		b.delete("configmaps", shop, "wanted")
 		b.do(view.backupState, job.StateRepository)
 
-		out := &stream[wherryv1.ReadNamespaceResponse]{ctx: b.Context()}
-		b.no(b.scheduler.ReadNamespace(&wherryv1.ReadNamespaceRequest{Namespace: shop}, out))
+		found, err := b.scheduler.ReadNamespace(b.Context(), backupcatalog.NamespaceQuery{Name: shop})
+		b.no(err)
 		var objects []string
-		for _, r := range out.sent {
-			var obj metav1.PartialObjectMetadata
-			b.no(json.Unmarshal([]byte(r.GetObjectJson()), &obj))
-			objects = append(objects, obj.Kind+"/"+obj.Name)
+		for _, obj := range found.Objects {
+			objects = append(objects, obj.GetName())
 		}
-		b.equal("objects", strings.Join(objects, " "), "Namespace/shop ConfigMap/wanted")
-		err := b.scheduler.ReadNamespace(&wherryv1.ReadNamespaceRequest{Namespace: "other"}, out)
+		b.equal("objects", strings.Join(objects, " "), "shop wanted")
+		_, err = b.scheduler.ReadNamespace(b.Context(), backupcatalog.NamespaceQuery{Name: shop, UID: "successor"})
+		b.says("another namespace with the name", messageOf(err), "has no such backup")
+		_, err = b.scheduler.ReadNamespace(b.Context(), backupcatalog.NamespaceQuery{Name: "other"})
 		b.says("another namespace", messageOf(err), "has no such backup")
 		b.equal("its kind", apierr.KindOf(err), apierr.ErrNotFound)
 		b.inject("dump", fault{err: errInjected})
-		err = b.scheduler.ReadNamespace(&wherryv1.ReadNamespaceRequest{Namespace: "other"}, out)
+		_, err = b.scheduler.ReadNamespace(b.Context(), backupcatalog.NamespaceQuery{Name: "other"})
 		b.equal("the kind of error for an unreadable backup", apierr.KindOf(err), apierr.ErrBadRequest)
 	})
 }

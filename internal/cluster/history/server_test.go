@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -28,11 +27,13 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/fakebackups"
 	"github.com/wherry-project/wherry/internal/testkit/fakedisks"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
 const secret = "key"
@@ -43,6 +44,7 @@ type bed struct {
 	store     *store.Local
 	admin     *apiserver.Direct
 	nodes     fakedisks.Nodes
+	backups   *fakebackups.Repository
 	server    *Server
 	user      api.User
 	namespace types.UID
@@ -58,10 +60,13 @@ func newBed(t *testing.T) *bed {
 	b := &bed{T: t, store: store.NewLocal(codec), nodes: fakedisks.Nodes{"n1": {}, "n2": {}}, user: testcluster.Admin}
 	server := testcluster.New(t, apiserver.Config{Store: b.store, Codec: codec, Log: slog.New(slog.DiscardHandler)})
 	b.admin = server.As(testcluster.Admin)
+	b.backups = &fakebackups.Repository{Store: b.store}
 	b.server = &Server{
-		Store:    b.store,
-		Nodes:    b.nodes,
-		Identify: func(context.Context) (api.User, error) { return b.user, nil },
+		Store:      b.store,
+		Nodes:      b.nodes,
+		Repository: b.backups,
+		As:         func(u api.User) transfers.Objects { return server.As(u) },
+		Identify:   func(context.Context) (api.User, error) { return b.user, nil },
 		Authorize: func(u api.User, target api.Target, verb string) error {
 			if u.Name == "editor" && target.Namespace == "shop" {
 				return nil
@@ -170,9 +175,7 @@ func TestListRestorePoints(t *testing.T) {
 		before := b.store.Mem().Snapshot().Revision()
 		b.lists(nil, "1h b, 2h a, 5h objects, 9h a b objects")
 		b.lists(&wherryv1.HistorySubject{Kind: claimKind, Name: "a"}, "2h a, 9h a objects")
-		if after := b.store.Mem().Snapshot().Revision(); after != before {
-			b.Errorf("the revision has changed from %d to %d", before, after)
-		}
+		b.wantRevision(before)
 	})
 	run(t, "the present data are no point", func(b *bed) {
 		claim := b.create(newClaim("a")).(*corev1.PersistentVolumeClaim)
@@ -226,14 +229,4 @@ func TestListRestorePoints(t *testing.T) {
 			}
 		}
 	})
-}
-
-func TestClaimsOfAStatefulSet(t *testing.T) {
-	set := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Name: "db"}}
-	set.Spec.VolumeClaimTemplates = []corev1.PersistentVolumeClaim{*newClaim("data")}
-	for claim, want := range map[string]bool{"data-db-0": true, "data-db-12": true, "data-db-old-0": false, "data": false} {
-		if got := uses(set, claim); got != want {
-			t.Errorf("uses claim %s: got %v, want %v", claim, got, want)
-		}
-	}
 }

@@ -262,12 +262,14 @@ func TestState(t *testing.T) {
 			"Waiting: Node a is not ready. The copy on node b may lack the last writes. Bring node a back, or: " + promote},
 		{"an incomplete secondary", []edit{failed, degraded, syncing}, 0,
 			"Waiting: The disk of node a has failed. No other node has a complete copy. " +
-				"Repair node a and run `wherry -n ns volume promote v a --accept-loss`, or: wherry -n ns backup restore v"},
+				"Repair node a and run `wherry -n ns volume promote v a --accept-loss`, or: wherry -n ns restore pvc/v --to last-backup"},
 		{"a former secondary", []edit{lost("a"), degraded, syncing, former("c")}, 0,
 			"Waiting: Node a is not ready. Node c may still have an older copy, with which " +
-				"`wherry -n ns volume promote v c --accept-loss` continues. Bring node a back, or: wherry -n ns backup restore v"},
+				"`wherry -n ns volume promote v c --accept-loss` continues. Bring node a back, or: " +
+				"wherry -n ns restore pvc/v --to last-backup"},
 		{"a removed secondary", []edit{lost("a"), removed("b")}, 0,
-			"Waiting: Node a is not ready. No other node has a complete copy. Bring node a back, or: wherry -n ns backup restore v"},
+			"Waiting: Node a is not ready. No other node has a complete copy. Bring node a back, or: " +
+				"wherry -n ns restore pvc/v --to last-backup"},
 		{"both are lost", []edit{lost("a"), lost("b")}, 0,
 			"Waiting: Node a is not ready. The volume cannot fail over: node b is not ready. Bring node a back, or remove that cause."},
 		{"an endless toleration", []edit{lost("a"), tolerates(nil)}, 0, "Waiting: Node a is not ready. The volume cannot fail over: " +

@@ -29,6 +29,7 @@ import (
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/record"
+	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/dispatch/routefeed"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -124,6 +125,8 @@ func changesOf(name string, fields any) []store.Change {
 		return []store.Change{putObject(keyPair(days))}
 	case "recovery":
 		return []store.Change{putRecord(backupcatalog.RecoveryKey, fields)}
+	case "restore":
+		return []store.Change{putRecord(api.Key{Resource: restorerecord.Resource, Name: "shop"}, []any{fields})}
 	case "series":
 		return putBackups(fields)
 	default:

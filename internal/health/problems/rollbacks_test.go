@@ -17,7 +17,7 @@ func TestUndoIsAdvisedOnlyIfItWorks(t *testing.T) {
 "last": {"id": "u", "from": "web-1", "to": "web-2", "started": [0], "volumes": [%s]}}`
 		undeleted = `{"claim": "data", "name": "former", "snapshot": "s", "content": "c"}`
 		lost      = "cannot return, because claim data has lost the volume"
-		undo      = "rollout undo deployment/web --with-data"
+		undo      = "restore deployment/web --to before-update"
 	)
 	for _, tt := range []struct{ name, record, volumes, cause, remedy string }{
 		{"a failed update", failed, "", "not rolled back, because a pod was Ready", undo},

@@ -95,7 +95,7 @@ func TestVolumeWithoutData(t *testing.T) {
 	b.job.Volumes = []job.Volume{volumeOf("unused"), lost}
 	want := []job.Result{
 		{Note: "no data yet"},
-		{Error: "the volume's data are missing: `wherry backup restore` restores them"},
+		{Error: "the volume's data are missing: `wherry restore` restores them"},
 	}
 	if diff := cmp.Diff(want, b.try(job.Backup)); diff != "" {
 		t.Errorf("results (-want +got):\n%s", diff)

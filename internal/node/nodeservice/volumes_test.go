@@ -267,3 +267,12 @@ func TestStalledTransferEnds(t *testing.T) {
 		}
 	})
 }
+
+func (*disk) MeasureVolume(string) (data, arrived int64, err error) { return 2, 1, nil }
+
+func TestVolumeIsMeasured(t *testing.T) {
+	disks := volumedata.Disks(func(string) (volumedata.Client, error) { return serveDisk(t, &disk{}), nil })
+	if data, arrived, err := disks.Measure(t.Context(), "n1", "data"); data != 2 || arrived != 1 || err != nil {
+		t.Errorf("got %d and %d bytes, %v; want 2 and 1", data, arrived, err)
+	}
+}

@@ -91,7 +91,7 @@ func TestVolumePromote(t *testing.T) {
 		{"a failed primary", "ok ok", []answers{withReplicas(failedDisk)}, promote("n1", false), "promote node n2, which is in sync", ""},
 		{"a disk that works again", "ok down", []answers{reports(claims.Report{DiskFailed: true, Complete: true})},
 			promote("n1", true), "", " on n1, "},
-		{"a lost image", "ok down", []answers{reports(claims.Report{DiskFailed: true})}, promote("n1", true), "backup restore data", ""},
+		{"a lost image", "ok down", []answers{reports(claims.Report{DiskFailed: true})}, promote("n1", true), "restore pvc/data", ""},
 		{"a former copy", "down ok ok", []answers{withReplicas(stale, replaced)}, promote("n2", false), remedy, ""},
 		{"a former copy, with the flag", "down ok ok", []answers{withReplicas(stale, replaced)}, promote("n2", true), "", " on n2, "},
 		{"incomplete", "down ok", []answers{withReplicas(halfCopied)}, promote("n2", true), "is incomplete", ""},

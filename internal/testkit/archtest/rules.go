@@ -100,7 +100,7 @@ func Wherry() Rules {
 			"ui":      {Tools, "nodeapi image report api base"},
 			"setup":   {Tools, "network pki nodeapi settings api base"},
 			"testbed": {Tools, "network netns base"},
-			"testkit": {Tools, "apiserver cluster reconcile store testbed api base"},
+			"testkit": {Tools, "apiserver cluster reconcile store testbed backup volumestate api base"},
 		},
 		Layers: []string{
 			`base/atomicfile base/beneath base/bytestream base/cache base/certparse base/connlimit base/crontab base/keyed

@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"google.golang.org/grpc"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -16,6 +17,9 @@ type Disk struct {
 	internalv1.NodeClient
 
 	Copies []*internalv1.ListCopiesResponse
+	// Volumes has the bytes of each volume with data.
+	Volumes map[string]int64
+	Deleted []*corev1.PersistentVolume
 	// Away makes calls fail at once, and Hangs makes them wait until their context ends.
 	Away, Hangs bool
 }
@@ -24,23 +28,27 @@ type Disk struct {
 func (d *Disk) ListCopies(
 	ctx context.Context, _ *internalv1.ListCopiesRequest, _ ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[internalv1.ListCopiesResponse], error) {
+	return &stream[internalv1.ListCopiesResponse]{left: d.Copies}, d.reach(ctx)
+}
+
+func (d *Disk) reach(ctx context.Context) error {
 	switch {
 	case d.Away:
-		return nil, apierr.Unavailable("no session")
+		return apierr.Unavailable("no session")
 	case d.Hangs:
 		<-ctx.Done()
-		return nil, ctx.Err()
+		return ctx.Err()
 	default:
-		return &stream{left: d.Copies}, nil
+		return nil
 	}
 }
 
-type stream struct {
+type stream[T any] struct {
 	grpc.ClientStream
-	left []*internalv1.ListCopiesResponse
+	left []*T
 }
 
-func (s *stream) Recv() (*internalv1.ListCopiesResponse, error) {
+func (s *stream[T]) Recv() (*T, error) {
 	if len(s.left) == 0 {
 		return nil, io.EOF
 	}

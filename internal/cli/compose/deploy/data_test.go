@@ -40,7 +40,7 @@ func TestLostClaimNeedsItsName(t *testing.T) {
 	w.dockerHas("shop_data")
 	delete(w.objects, "persistentvolumeclaims/shop/data")
 	for _, o := range []UpOptions{{}, {Import: []string{All}}, {Empty: []string{All}}} {
-		w.refused(w.tryUp(database("data:/data"), o), "is gone", "volume undelete data")
+		w.refused(w.tryUp(database("data:/data"), o), "is gone", "restore pvc/data")
 	}
 	w.up(database("data:/data"), UpOptions{Empty: []string{"data"}})
 	w.has(claimsResource, "data")

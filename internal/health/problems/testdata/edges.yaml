@@ -562,3 +562,15 @@ device that the driver has yet to attach:
 pod that the scheduler cannot prepare:
   like: pod with a wrong nodeSelector
   pod: {status: {conditions: [{type: PodScheduled, reason: SchedulerError, message: device binding timeout}]}}
+restore that runs:
+  restore: {phase: Transferring, plan: {steps: [{claim: data}]}}
+restore that was cancelled:
+  restore: {phase: Dismissed, problem: a person has cancelled it, plan: {steps: [{claim: data}]}}
+restore that is stuck:
+  restore: {phase: Transferring, problem: no disk, plan: {steps: [{claim: data}]}}
+restore that has failed without a change:
+  restore: {phase: Failed, problem: a pack is damaged, plan: {steps: [{claim: data}]}}
+restore that has failed halfway:
+  restore: {phase: Failed, mixed: true, problem: a pack is damaged, plan: {steps: [{claim: data}]}}
+restore that has failed before its claim exists:
+  restore: {phase: Failed, problem: exceeded quota, plan: {steps: [{claim: gone}]}}

@@ -1,0 +1,346 @@
+package history
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/cluster/restoreplan"
+	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
+)
+
+// planCase is a request after some events.
+type planCase struct {
+	name    string
+	past    event
+	request restoreplan.Request
+	// want is the plan as outline has it, or refused, or asks. says is a part of the warnings, or of the error.
+	want, says string
+}
+
+const (
+	refused = "refused"
+	asks    = "asks"
+)
+
+func claimTo(point string) restoreplan.Request {
+	return restoreplan.Request{Namespace: "shop", Subject: keyOf(claimsResource, "data"), Point: point}
+}
+
+func namespaceTo(point string) restoreplan.Request {
+	return restoreplan.Request{Namespace: "shop", Point: point}
+}
+
+// outline returns a plan in one line. A copy is the number of a backup, or the name of a volume.
+func outline(p restorerecord.Plan) string {
+	var parts []string
+	for _, step := range p.Steps {
+		source := step.Target.Volume.Name
+		if step.Request.Kind == claims.Restore {
+			source = strings.TrimLeft(step.Request.Snapshot, "0")
+		}
+		parts = append(parts, fmt.Sprintf("%s=%s@%s", step.Claim, source, step.Target.Node))
+		if step.Target.Replaces {
+			parts = append(parts, "replacing")
+		}
+		if step.Target.Replicate {
+			parts = append(parts, "replicating")
+		}
+	}
+	for _, pod := range p.Stops {
+		parts = append(parts, "-"+pod)
+	}
+	for _, ref := range p.Create {
+		parts = append(parts, strings.TrimSuffix("+"+ref.Key.Name+"="+ref.Volume, "="))
+	}
+	for _, ref := range p.Update {
+		parts = append(parts, "~"+ref.Key.Name)
+	}
+	return strings.Join(parts, " ")
+}
+
+// checkPlans also checks that planning changes nothing, and that the API accepts the planned transfers.
+func checkPlans(t *testing.T, cases []planCase) {
+	for _, tt := range cases {
+		runWithData(t, tt.name, func(b *bed) {
+			b.live(tt.past)
+			before := b.state().Revision()
+			plan, err := b.server.plan(b.Context(), b.user, tt.request)
+			b.wantRevision(before)
+			got := outline(plan)
+			if _, ambiguous := errors.AsType[*points.Ambiguity](err); ambiguous {
+				got = asks
+			} else if err != nil {
+				got = refused
+			}
+			if said := fmt.Sprint(plan.Warnings, err); got != tt.want || !strings.Contains(said, tt.says) {
+				b.Fatalf("got %q, %s; want %q, and the words %q", got, said, tt.want, tt.says)
+			}
+			if plan.Namespace != nil {
+				namespaceCreated(b)
+			}
+			ops := &transfers.Client{Objects: b.admin, Namespace: "shop"}
+			for _, step := range plan.Steps {
+				_, err := ops.Submit(b.Context(), step.Target, step.Request)
+				b.no(err)
+			}
+		})
+	}
+}
+
+func (b *bed) wantRevision(want uint64) {
+	b.Helper()
+	if got := b.state().Revision(); got != want {
+		b.Errorf("the revision has changed from %d to %d", want, got)
+	}
+}
+
+func TestPlanForBackup(t *testing.T) {
+	saved := backup("data")
+	last := claimTo(points.LastBackup)
+	onN2 := last
+	onN2.Node = "n2"
+	large := func(b *bed) { b.backups.Bytes = 2 << 30 }
+	foreign := changed(func(v *corev1.PersistentVolume) {
+		v.Spec.ClaimRef = &corev1.ObjectReference{Namespace: "victim", Name: "data"}
+	})
+	checkPlans(t, []planCase{
+		{"over data", saved, last, "data=1@n1 replacing", ""},
+		{"an older backup", all(saved, saved), claimTo("00000001"), "data=1@n1 replacing", ""},
+		{"in use", all(saved, inUse(true)), last, "data=1@n1 replacing -db-0", ""},
+		{"pods that wait for lost data stay", all(saved, inUse(false), wiped("v")), last, "data=1@n1", ""},
+		{"a removed node", all(saved, removed("nodes", "n1")), last, "data=1@n2", ""},
+		{"a deleted claim returns to its node", all(saved, purged("v")), last, "data=1@n1", ""},
+		{"or to the given node", all(saved, purged("v")), onN2, "data=1@n2", ""},
+		{"an unknown point", saved, claimTo("other"), refused, "`wherry -n shop history pvc/data`"},
+		{"a bare pod", all(saved, inUse(false)), last, refused, "has no controller"},
+		{"too small", all(large, saved), last, refused, "claim data has 1Gi"},
+		{"a node that is only down", all(saved, down("n1")), last, refused, "cluster nodes remove n1"},
+		{"another node than the data's", saved, onN2, refused, "leave out --node"},
+		{"during a move", all(saved, during(claims.Move, "n2")), last, refused, "is being moved"},
+		{"during an import", all(saved, during(claims.Import, "n1")), last, refused, "is being imported"},
+		{"no trash", all(saved, annotated("n1", claims.NoTrash, "full")), last, refused, "would be lost"},
+		{"the volume of another claim", all(saved, foreign), last, refused, "not bound to it"},
+		{"retained data of another namespace", all(saved, removed(volumesResource, "v"), offered("v", "n1", "victim")), last,
+			refused, "data of another namespace"},
+	})
+}
+
+func TestSecondClaimIsNoPartOfTheApplication(t *testing.T) {
+	runWithData(t, "no labels, and no pod stops", func(b *bed) {
+		b.live(backup("data"), inUse(true))
+		request := claimTo(points.LastBackup)
+		request.As = "old"
+		plan, err := b.server.plan(b.Context(), b.user, request)
+		b.no(err)
+		if target := plan.Steps[0].Target; outline(plan) != "old=1@n1" || target.Volume.Name == "v" || len(target.Claim.Labels) > 0 {
+			b.Errorf("got %q with the target %+v, want a new volume and a claim without labels", outline(plan), target)
+		}
+	})
+}
+
+func TestPlanForVolumeThatHasMovedSince(t *testing.T) {
+	runWithData(t, "its request is refused", func(b *bed) {
+		b.live(backup("data"))
+		plan, err := b.server.plan(b.Context(), b.user, claimTo(points.LastBackup))
+		b.no(err)
+		b.live(changed(func(v *corev1.PersistentVolume) { v.Spec.NodeAffinity = claims.OnHost("n2") }))
+		ops := &transfers.Client{Objects: b.admin, Namespace: "shop"}
+		_, err = ops.Submit(b.Context(), plan.Steps[0].Target, plan.Steps[0].Request)
+		b.wantError(err, "has changed meanwhile")
+	})
+}
+
+func TestPlanForDeletedVolume(t *testing.T) {
+	deleted := trashed("v")
+	recreated := all(deleted, bound("data", "w"))
+	retained := copied("v", "n1", points.Volume, "")
+	onBoth := all(offered("x", "n1", "other"), offered("x", "n2", "other"))
+	limited := applied("limitranges", "metadata: {name: l}, spec: {limits: [{type: PersistentVolumeClaim, max: {storage: 1Mi}}]}")
+	checkPlans(t, []planCase{
+		{"the trash is newer than the backup", all(backup("data"), deleted), claimTo(""), "data=v@n1", ""},
+		{"retained data", all(retained, purged("v")), claimTo(""), "data=v@n1", ""},
+		{"a released volume", all(released, retained), claimTo(""), "data=v@n1", ""},
+		{"a released volume without data", all(released, wiped("v")), claimTo("v"), refused, "are not available"},
+		{"a restored state has the claim", all(copied("v", "n1", points.Trash, ""), wiped("v")), claimTo(""), "data=v@n1", ""},
+		{"a restored state has forgotten a move", copied("v", "n2", points.Volume, ""), claimTo("v@n2"), "data=v@n2", ""},
+		{"no room", all(deleted, room("n1", 1)), claimTo(""), "data=v@n1", "free space there"},
+		{"the name is taken", recreated, claimTo(""), asks, "nothing is missing"},
+		{"the new claim is replaced", all(recreated, inUse(true)), claimTo("v"), "data=v@n1 replacing -db-0", ""},
+		{"the new claim has a bare pod", all(recreated, inUse(false)), claimTo("v"), refused, "has no controller"},
+		{"no room for both", all(recreated, room("n1", 1500)), claimTo("v"), refused, "no room for both"},
+		{"the claim could not be created again", all(recreated, limited), claimTo("v"), refused, "maximum storage"},
+		{"the new data would be lost", all(recreated, annotated("n1", claims.NoTrash, "full")), claimTo("v"), refused, "would be lost"},
+		{"deleted twice", all(recreated, trashed("w")), claimTo(""), asks, "several claims"},
+		{"no data", purged("v"), claimTo(""), refused, "there is no restore point"},
+		{"the node is down", all(deleted, down("n1")), claimTo(""), refused, "node n1 does not list"},
+		{"the node is down, beside a backup", all(backup("data"), deleted, down("n1")), claimTo(""), asks, "node n1 may have"},
+		{"the namespace is missing", all(deleted, namespaceLost), claimTo(""), refused, "`wherry create namespace shop`"},
+
+		{"unsigned data", all(purged("v"), offered("x", "n2", "shop")), claimTo(""), asks, "only a node says"},
+		{"data of another namespace", offered("x", "n1", "other"), claimTo("x"), "data=x@n1 replacing", "data of another claim"},
+		{"two nodes have the name", onBoth, claimTo("x"), asks, "several nodes"},
+		{"the chosen node", onBoth, claimTo("x@n2"), "data=x@n2 replacing", ""},
+		{"a node without the data", offered("x", "n1", "other"), claimTo("x@n2"), refused, "no such restore point"},
+		{"the name is in use", all(bound("logs", "x"), offered("x", "n2", "other")), claimTo("x"), refused, "the name x is in use"},
+		{"a node takes the ID of a backup", all(backup("data"), offered("00000001", "n2", "shop")), claimTo("00000001"),
+			"data=1@n1 replacing", ""},
+		{"a node takes an alias", all(backup("data"), offered(points.LastBackup, "n2", "shop")), claimTo(points.LastBackup),
+			"data=1@n1 replacing", ""},
+	})
+}
+
+// A claim that was deleted while pods use it still has the newest data, which are in no point.
+func TestPlanForClaimThatIsBeingDeleted(t *testing.T) {
+	const endPods = "`wherry -n shop delete pod db-0`"
+	deleting := edited(claimsResource, "data", func(c *corev1.PersistentVolumeClaim) { c.DeletionTimestamp = new(metav1.Now()) })
+	used := all(backup("data"), inUse(true), deleting)
+	beside := claimTo("")
+	beside.As = "old"
+	checkPlans(t, []planCase{
+		{"without any point", all(inUse(true), deleting), claimTo(""), refused, endPods},
+		{"its namespace, without any point", all(inUse(true), deleting), namespaceTo(""), refused, endPods},
+		{"with a backup", used, claimTo(""), refused, endPods},
+		{"to that backup", used, claimTo(points.LastBackup), refused, endPods},
+		{"its namespace", used, namespaceTo(""), refused, endPods},
+		{"no trash", all(used, annotated("n1", claims.NoTrash, "full")), claimTo(""), refused, "volume export data FILE.tar"},
+		{"the pods have ended", all(backup("data"), deleting), claimTo(""), refused, "when it is gone"},
+		{"into another claim", used, beside, "old=1@n1", ""},
+	})
+}
+
+func TestPlanForReplicatedClaim(t *testing.T) {
+	saved := all(joined("n3", 30000), replicated(), backup("data"))
+	last := claimTo(points.LastBackup)
+	noPrimary := all(saved, removed("nodes", "n1"))
+	neither := all(noPrimary, removed("nodes", "n2"))
+	stale := func(r *claims.Replication) { r.InSync = false }
+	failed := func(r *claims.Replication) { r.Failed = true }
+	unverified := func(r *claims.Replication) { r.Unverified = 100 }
+	inTrash := all(replicated(), copied("v", "n1", points.Trash, ""), copied("v", "n2", points.Trash, claims.ReplicaSuffix))
+	awaitsSecondary := all(removed(claimsResource, "data"), changed(func(v *corev1.PersistentVolume) {
+		v.DeletionTimestamp = new(metav1.Now())
+		v.Finalizers = []string{claims.CopiesFinalizer}
+	}))
+	checkPlans(t, []planCase{
+		{"on the primary", saved, last, "data=1@n1 replacing", ""},
+		{"both nodes are gone", neither, last, "data=1@n3", ""},
+		{"no node has DRBD", all(neither, annotated("n3", claims.ReplicaSupport, "no")), last, refused, "can hold replicated volumes"},
+		{"the secondary takes over", noPrimary, last, refused, "that is in sync"},
+		{"a stale secondary", all(noPrimary, replicated(stale)), last, "data=1@n3", "gives that copy up"},
+		{"only a person gives its copy up", all(noPrimary, replicated(stale)), claimTo(""), asks, ""},
+		{"a failed disk", all(saved, replicated(stale, failed), down("n1")), last, "data=1@n1", ""},
+		{"a restored record", all(saved, replicated(unverified)), last, refused, "waits for both its nodes"},
+		{"a new volume is replicated", all(saved, purged("v")), last, "data=1@n1 replicating", ""},
+		{"the last primary's copy", all(inTrash, purged("v")), claimTo(""), "data=v@n1 replicating", ""},
+		{"the secondary's copy", all(inTrash, purged("v")), claimTo("v@n2"), "data=v@n2 replicating", ""},
+		{"the secondary's discard is not recorded", all(inTrash, awaitsSecondary), claimTo("v@n1"), "data=v@n1 replicating", ""},
+	})
+}
+
+func TestPlanForClaimsOfOnePod(t *testing.T) {
+	saved := all(bound("logs", "l"), deployed("data", "logs"), backup("data", "logs"))
+	lost := all(saved, removed("nodes", "n1"))
+	logsOnN2 := edited(volumesResource, "l", func(v *corev1.PersistentVolume) { v.Spec.NodeAffinity = claims.OnHost("n2") })
+	last := namespaceTo(points.LastBackup)
+	checkPlans(t, []planCase{
+		{"room for the present data of both", all(saved, room("n1", 3300)), last, "data=1@n1 replacing logs=2@n1 replacing", ""},
+		{"room for each, but not for both", all(saved, room("n1", 3000)), last, refused, "could not be kept"},
+		{"one claim alone", all(saved, room("n1", 3000)), claimTo(points.LastBackup),
+			"data=1@n1 replacing", "claim logs of deployment/db keeps"},
+		{"the second follows the first", all(lost, joined("n3", 20001)), last, "data=1@n3 logs=2@n3", ""},
+		{"no node has room for both", all(lost, room("n2", 1500), joined("n3", 1400)), last, "data=1@n2 logs=2@n3", "may be unable to run"},
+		{"no room for the second", all(lost, room("n2", 1500)), last, refused, "no node"},
+		{"the first has left no room", all(lost, logsOnN2, room("n2", 1500), joined("n3", 9000)), claimTo(""),
+			"data=1@n3", "volume move data n3"},
+		{"the first leaves room for the second", all(saved, namespaceLost, room("n1", 1500)), last,
+			"data=1@n2 logs=2@n2 +shop +login +db", ""},
+	})
+}
+
+func TestPlanForNamespace(t *testing.T) {
+	const everything = "data=1@n1 +shop +login +db"
+	saved := all(deployed("data"), backup("data"))
+	lost := all(saved, namespaceLost)
+	missing := namespaceTo("")
+	last := namespaceTo(points.LastBackup)
+	dataOnly := last
+	dataOnly.DataOnly = true
+	const bindings = "rolebindings.rbac.authorization.k8s.io"
+	granted := applied(bindings, "metadata: {name: jane}, roleRef: {kind: ClusterRole, name: edit}")
+	quota := applied("resourcequotas", "metadata: {name: quota}")
+	onNFS := changed(func(v *corev1.PersistentVolume) { v.Spec.CSI.Driver = "nfs.example.com" })
+	paused := edited("deployments.apps", "db", func(d *appsv1.Deployment) { d.Spec.Paused = true })
+	lostTwice := all(lost, namespaceCreated, deployed("data"), backup(), namespaceLost)
+	checkPlans(t, []planCase{
+		{"the order of objects", all(quota, granted, inUse(true), lost), missing, "data=1@n1 +shop +login +jane +db +quota", ""},
+		{"a claim without a copy", all(bound("tmp", "t"), lost), missing, "data=1@n1 +shop +login +tmp +db", "claim tmp has no copy"},
+		{"its node is down", all(backup(), namespaceLost, down("n1")), missing, refused, "node n1 does not list"},
+		{"unserved kinds", all(lost, func(b *bed) { b.backups.Unserved = []string{"widgets"} }), missing,
+			everything, "widgets are left out"},
+		{"an unreadable state", all(lost, func(b *bed) { b.backups.Unreadable = errors.New("damaged") }), missing, refused, "damaged"},
+		{"no backup", trashed("v"), missing, "data=v@n1", "no backup has the objects"},
+		{"a claim that was deleted earlier", all(backup("data"), purged("v"), backup(), namespaceLost), missing,
+			"+shop", "restore pvc/data`"},
+		{"a retained volume on other storage", all(onNFS, backup(), released), missing, "+data=v", ""},
+		{"data of another version", all(deployed("data"), updated, backup("data"), trashed("v"), namespaceLost), missing, asks, "db=db:1"},
+		{"revoked rights", all(granted, saved, removed(bindings, "jane")), last, "data=1@n1 replacing", "rolebinding/jane is left out"},
+
+		{"nothing is missing", all(saved, updated), missing, asks, "nothing is missing"},
+		{"a node that is down may have the data", all(saved, down("n1")), missing, asks, ""},
+		{"a removed node", all(saved, updated, removed("nodes", "n1")), missing, "data=1@n2", ""},
+		{"a replaced disk", all(saved, wiped("v")), missing, "data=1@n1", ""},
+		{"lost data without a copy", all(backup(), wiped("v")), missing, asks, "claim data has lost its data"},
+		{"the same beside other data", all(bound("tmp", "t"), saved, removed("nodes", "n1")), missing,
+			"data=1@n2", "claim tmp has lost its data"},
+
+		{"one moment", all(saved, updated), last, "data=1@n1 replacing ~login ~db", ""},
+		{"only its data", all(saved, updated), dataOnly, "data=1@n1 replacing", ""},
+		{"no old version on new data", all(deployed("data"), backup(), updated), last, refused, "nothing that differs"},
+		{"a paused workload", all(saved, updated, paused), last, refused, "rollout resume"},
+
+		{"a former namespace", all(lost, namespaceCreated, deployed("data")), missing, asks, "former namespace"},
+		{"its last backup", all(lost, namespaceCreated), last, asks, "former namespace"},
+		{"its point by the ID", all(lost, namespaceCreated), namespaceTo("00000001"), "data=1@n1 +login +db", ""},
+		{"the successor may have other passwords", lostTwice, missing, asks, "several namespaces"},
+		{"the predecessor by the ID", lostTwice, namespaceTo("00000001"), everything, ""},
+	})
+}
+
+func TestPlanForReplicatedDatabase(t *testing.T) {
+	instance := func(name, role string) event {
+		return all(bound(name, name), edited(claimsResource, name, func(c *corev1.PersistentVolumeClaim) {
+			c.Labels = map[string]string{"cnpg.io/cluster": "pg", "cnpg.io/instanceName": name, "cnpg.io/instanceRole": role}
+		}))
+	}
+	pair := all(purged("v"), instance("a", "primary"), instance("b", "replica"))
+	saved := all(pair, backup("a", "b"))
+	wal := instance("wal", "primary")
+	exists := func(b *bed) { put(b, keyOf("clusters.postgresql.cnpg.io", "pg"), "") }
+	missing := namespaceTo("")
+	dataOnly := missing
+	dataOnly.Point = points.LastBackup
+	dataOnly.DataOnly = true
+	checkPlans(t, []planCase{
+		{"only the primary gets its backup", all(instance("joining", ""), saved, namespaceLost), missing,
+			"a=1@n1 +shop", "claim b is left out"},
+		{"also without the objects", all(saved, purged("a"), purged("b")), dataOnly, "a=1@n1", "claim b is left out"},
+		{"all claims of the primary", all(pair, wal, backup("a", "b", "wal"), namespaceLost), missing, "a=1@n1 wal=3@n1 +shop", ""},
+		{"a replica has the only backup", all(pair, backup("b"), namespaceLost), missing, "b=1@n1 +shop +a", ""},
+		{"a part of the primary has no backup", all(wal, saved, namespaceLost), missing, "a=1@n1 b=2@n1 +shop +wal", ""},
+		{"there was no primary", all(pair, purged("a"), backup("b"), namespaceLost), missing, "b=1@n1 +shop", ""},
+		{"the primary comes from the trash", all(saved, trashed("a"), purged("b")), missing, "a=a@n1 b=2@n1", ""},
+		{"a replica is in the trash", all(saved, purged("a"), trashed("b")), missing, "a=1@n1", "claim b is left out"},
+		{"the primary keeps its data", all(saved, purged("b")), missing, asks, "nothing is missing"},
+		{"the database exists", all(saved, purged("a"), purged("b"), exists), missing, refused, "while CloudNativePG's Cluster pg exists"},
+		{"a replica has later data", all(saved, purged("a")), missing, refused, "claim b has the data of a replica"},
+	})
+}

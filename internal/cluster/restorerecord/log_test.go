@@ -1,0 +1,123 @@
+package restorerecord
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+)
+
+func restoreOf(phase Phase, claims ...string) *Restore {
+	r := &Restore{ID: string(phase), Phase: phase}
+	for _, claim := range claims {
+		r.Plan.Steps = append(r.Plan.Steps, Step{Claim: claim})
+	}
+	return r
+}
+
+func TestAdd(t *testing.T) {
+	objects := []Ref{{Name: "secret/login"}}
+	stuck := restoreOf(Transferring, "a", "b")
+	stuck.Problem = "no disk"
+	mixed := restoreOf(Failed, "a", "b")
+	mixed.Mixed = true
+	mixed.Plan.Steps[1].Done = true
+	stuck.Plan.Steps[1].Done = true
+	halted := restoreOf(Failed, "a", "b")
+	halted.Mixed = true
+	for _, tt := range []struct {
+		name   string
+		former *Restore
+		// then is the former restore's phase, and fences are those of a new restore of claim a, unless that is refused.
+		then   Phase
+		fences string
+	}{
+		{"another claim", restoreOf(Stopping, "b"), Stopping, "a"},
+		{"the same claim", restoreOf(Stopping, "a"), Stopping, "refused"},
+		{"the same object", &Restore{Phase: Writing, Plan: Plan{Create: objects}}, Writing, "refused"},
+		{"after a success", restoreOf(Done, "a", "b"), Done, "a"},
+		{"after a harmless failure", restoreOf(Failed, "a", "b"), Dismissed, "a"},
+		{"after half a restore", mixed, Dismissed, "a b"},
+		{"another claim still lacks its data", halted, Failed, "a"},
+		{"a stuck restore", stuck, Dismissed, "a b"},
+	} {
+		log := Log{Restores: []*Restore{tt.former}}
+		next := restoreOf(Preparing, "a")
+		next.Plan.Update = objects
+		fences := "refused"
+		if err := log.Add(next); err == nil {
+			fences = strings.Join(next.Fences(), " ")
+		}
+		if fences != tt.fences || tt.former.Phase != tt.then || next.Mixed != (tt.former == mixed) {
+			t.Errorf("%s: got %q, %s, mixed: %v; want %q, %s", tt.name, fences, tt.former.Phase, next.Mixed, tt.fences, tt.then)
+		}
+	}
+}
+
+func TestLogIsLimited(t *testing.T) {
+	var log Log
+	if err := log.Add(restoreOf(Preparing, strings.Repeat("a", maxBytes))); err == nil {
+		t.Error("a huge restore was added")
+	}
+	for i := range maxOpen + 1 {
+		if err := log.Add(restoreOf(Preparing, fmt.Sprint(i))); (err != nil) != (i == maxOpen) {
+			t.Errorf("beside %d open restores: got the error %v", i, err)
+		}
+	}
+	log.Restores = slices.Repeat([]*Restore{restoreOf(Done)}, maxClosed+2)
+	log.Expire(newStore().Mem().Snapshot(), time.Time{})
+	if len(log.Restores) != maxClosed {
+		t.Errorf("%d closed restores stay, want %d", len(log.Restores), maxClosed)
+	}
+}
+
+func newStore() *store.Local { return store.NewLocal(api.NewCodec(kinds.Table(), 1<<20)) }
+
+func TestSaveNeedsTheLatestLog(t *testing.T) {
+	st := newStore()
+	for range 2 { // a new record, and then an existing record
+		log, err := Load(st.Mem().Snapshot(), "shop")
+		if err := errors.Join(err, log.Add(restoreOf(Preparing)), log.Save(t.Context(), st)); err != nil {
+			t.Fatal(err)
+		}
+		if err := log.Save(t.Context(), st); !errors.Is(err, apierr.ErrConflict) {
+			t.Errorf("saving an outdated log: got %v, want a conflict", err)
+		}
+	}
+}
+
+func TestExpire(t *testing.T) {
+	undo := &Restore{Phase: Writing, Plan: Plan{Source: Source{Restore: string(Done)}}}
+	for _, tt := range []struct {
+		name     string
+		restores []*Restore
+		age      time.Duration
+		stays    bool
+	}{
+		{"while the trash has its data", []*Restore{restoreOf(Done)}, claims.KeepDeleted - time.Second, true},
+		{"afterwards", []*Restore{restoreOf(Done)}, claims.KeepDeleted, false},
+		{"a failure waits for a person", []*Restore{restoreOf(Failed)}, claims.KeepDeleted, true},
+		{"another restore reads its objects", []*Restore{restoreOf(Done), undo}, claims.KeepDeleted, true},
+	} {
+		st := newStore()
+		first := tt.restores[0]
+		if err := KeepReplaced(t.Context(), st, first.ID, api.Key{Resource: "secrets", Name: "login"}, &corev1.Secret{}); err != nil {
+			t.Fatal(err)
+		}
+		log := Log{Restores: tt.restores}
+		deletions := log.Expire(st.Mem().Snapshot(), first.Since.Add(tt.age))
+		if stays := slices.Contains(log.Restores, first); stays != tt.stays || stays != (len(deletions) == 0) {
+			t.Errorf("%s: the restore stays: %v, with the deletions %v; want %v", tt.name, stays, deletions, tt.stays)
+		}
+	}
+}
