@@ -166,6 +166,7 @@ suite_members() {
 
 suite_backup() {
 	$MAKE deps-test helpers .cache/programs.tar.gz .cache/tools/nfpm .cache/host-root.tar
+	$MAKE examples/grpc/node/node_modules/.package-lock.json
 	WHERRY_OFFSITE=1 gotest 60m "$RUN" ./e2e/suites ./e2e/systemd
 }
 
