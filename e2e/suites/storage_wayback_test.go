@@ -25,7 +25,8 @@ func TestOffsiteWayBack(t *testing.T) {
 	t.Run("every kind on the server's side", func(t *testing.T) { roundTripOnServer(everyKind(t, d, "server-side")) })
 	t.Run("every kind on the client's side", func(t *testing.T) { roundTripOnClient(everyKind(t, d, "client-side")) })
 	fixture.FollowManual(d, "backup", []fixture.Procedure{
-		{Name: "a namespace was deleted", Steps: []string{deleteNamespace, fixture.Choosing("wherry restore --yes", "deleted")}, Want: "newest"},
+		{Name: "a namespace was deleted", Steps: []string{deleteNamespace, fixture.Choosing("wherry restore --yes", "deleted")},
+			Want: "newest"},
 		{Name: "a claim was deleted long ago", Steps: []string{
 			fixture.DeleteApplication + purge,
 			"wherry restore pvc/photos --to last-backup --yes",
