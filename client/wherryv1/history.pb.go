@@ -164,7 +164,7 @@ type ListRestorePointsRequest struct {
 	// If set, only the data of this claim or workload count.
 	Subject *HistorySubject `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
 	// Give each node 15 seconds to list its data, instead of two.
-	WaitForNodes  bool `protobuf:"varint,3,opt,name=wait_for_nodes,json=waitForNodes,proto3" json:"wait_for_nodes,omitempty"`
+	AwaitNodes    bool `protobuf:"varint,3,opt,name=await_nodes,json=awaitNodes,proto3" json:"await_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -213,9 +213,9 @@ func (x *ListRestorePointsRequest) GetSubject() *HistorySubject {
 	return nil
 }
 
-func (x *ListRestorePointsRequest) GetWaitForNodes() bool {
+func (x *ListRestorePointsRequest) GetAwaitNodes() bool {
 	if x != nil {
-		return x.WaitForNodes
+		return x.AwaitNodes
 	}
 	return false
 }
@@ -630,8 +630,8 @@ type DataCopy_Claim struct {
 
 func (*DataCopy_Claim) isDataCopy_Data() {}
 
-// The request of Restore.
-type RestoreRequest struct {
+// The request of RestoreApplication.
+type RestoreApplicationRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Required. The namespace's name. The namespace may have been deleted.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -642,9 +642,9 @@ type RestoreRequest struct {
 	//
 	// Types that are valid to be assigned to Moment:
 	//
-	//	*RestoreRequest_Point
-	//	*RestoreRequest_LatestTime
-	Moment isRestoreRequest_Moment `protobuf_oneof:"moment"`
+	//	*RestoreApplicationRequest_Point
+	//	*RestoreApplicationRequest_LatestTime
+	Moment isRestoreApplicationRequest_Moment `protobuf_oneof:"moment"`
 	// Leave the objects as they are.
 	DataOnly bool `protobuf:"varint,5,opt,name=data_only,json=dataOnly,proto3" json:"data_only,omitempty"`
 	// The claim that gets the data instead of the subject, which must be a claim.
@@ -663,20 +663,20 @@ type RestoreRequest struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *RestoreRequest) Reset() {
-	*x = RestoreRequest{}
+func (x *RestoreApplicationRequest) Reset() {
+	*x = RestoreApplicationRequest{}
 	mi := &file_wherry_v1_history_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *RestoreRequest) String() string {
+func (x *RestoreApplicationRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*RestoreRequest) ProtoMessage() {}
+func (*RestoreApplicationRequest) ProtoMessage() {}
 
-func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
+func (x *RestoreApplicationRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_wherry_v1_history_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -688,120 +688,120 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
-func (*RestoreRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use RestoreApplicationRequest.ProtoReflect.Descriptor instead.
+func (*RestoreApplicationRequest) Descriptor() ([]byte, []int) {
 	return file_wherry_v1_history_proto_rawDescGZIP(), []int{6}
 }
 
-func (x *RestoreRequest) GetNamespace() string {
+func (x *RestoreApplicationRequest) GetNamespace() string {
 	if x != nil {
 		return x.Namespace
 	}
 	return ""
 }
 
-func (x *RestoreRequest) GetSubject() *HistorySubject {
+func (x *RestoreApplicationRequest) GetSubject() *HistorySubject {
 	if x != nil {
 		return x.Subject
 	}
 	return nil
 }
 
-func (x *RestoreRequest) GetMoment() isRestoreRequest_Moment {
+func (x *RestoreApplicationRequest) GetMoment() isRestoreApplicationRequest_Moment {
 	if x != nil {
 		return x.Moment
 	}
 	return nil
 }
 
-func (x *RestoreRequest) GetPoint() string {
+func (x *RestoreApplicationRequest) GetPoint() string {
 	if x != nil {
-		if x, ok := x.Moment.(*RestoreRequest_Point); ok {
+		if x, ok := x.Moment.(*RestoreApplicationRequest_Point); ok {
 			return x.Point
 		}
 	}
 	return ""
 }
 
-func (x *RestoreRequest) GetLatestTime() *timestamppb.Timestamp {
+func (x *RestoreApplicationRequest) GetLatestTime() *timestamppb.Timestamp {
 	if x != nil {
-		if x, ok := x.Moment.(*RestoreRequest_LatestTime); ok {
+		if x, ok := x.Moment.(*RestoreApplicationRequest_LatestTime); ok {
 			return x.LatestTime
 		}
 	}
 	return nil
 }
 
-func (x *RestoreRequest) GetDataOnly() bool {
+func (x *RestoreApplicationRequest) GetDataOnly() bool {
 	if x != nil {
 		return x.DataOnly
 	}
 	return false
 }
 
-func (x *RestoreRequest) GetTargetClaim() string {
+func (x *RestoreApplicationRequest) GetTargetClaim() string {
 	if x != nil {
 		return x.TargetClaim
 	}
 	return ""
 }
 
-func (x *RestoreRequest) GetNode() string {
+func (x *RestoreApplicationRequest) GetNode() string {
 	if x != nil {
 		return x.Node
 	}
 	return ""
 }
 
-func (x *RestoreRequest) GetEtag() string {
+func (x *RestoreApplicationRequest) GetEtag() string {
 	if x != nil {
 		return x.Etag
 	}
 	return ""
 }
 
-func (x *RestoreRequest) GetValidateOnly() bool {
+func (x *RestoreApplicationRequest) GetValidateOnly() bool {
 	if x != nil {
 		return x.ValidateOnly
 	}
 	return false
 }
 
-func (x *RestoreRequest) GetRequestId() string {
+func (x *RestoreApplicationRequest) GetRequestId() string {
 	if x != nil {
 		return x.RequestId
 	}
 	return ""
 }
 
-func (x *RestoreRequest) GetFollowOnly() bool {
+func (x *RestoreApplicationRequest) GetFollowOnly() bool {
 	if x != nil {
 		return x.FollowOnly
 	}
 	return false
 }
 
-type isRestoreRequest_Moment interface {
-	isRestoreRequest_Moment()
+type isRestoreApplicationRequest_Moment interface {
+	isRestoreApplicationRequest_Moment()
 }
 
-type RestoreRequest_Point struct {
+type RestoreApplicationRequest_Point struct {
 	// The ID of a point; the name of a VolumeSnapshot; VOLUME or VOLUME@NODE; or one of
 	// last-backup, before-update and before-restore, for the newest such point.
 	Point string `protobuf:"bytes,3,opt,name=point,proto3,oneof"`
 }
 
-type RestoreRequest_LatestTime struct {
+type RestoreApplicationRequest_LatestTime struct {
 	// Selects the newest point up to this time.
 	LatestTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=latest_time,json=latestTime,proto3,oneof"`
 }
 
-func (*RestoreRequest_Point) isRestoreRequest_Moment() {}
+func (*RestoreApplicationRequest_Point) isRestoreApplicationRequest_Moment() {}
 
-func (*RestoreRequest_LatestTime) isRestoreRequest_Moment() {}
+func (*RestoreApplicationRequest_LatestTime) isRestoreApplicationRequest_Moment() {}
 
-// A response of Restore.
-type RestoreResponse struct {
+// A response of RestoreApplication.
+type RestoreApplicationResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Only in the first response.
 	Plan *RestorePlan `protobuf:"bytes,1,opt,name=plan,proto3" json:"plan,omitempty"`
@@ -815,20 +815,20 @@ type RestoreResponse struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *RestoreResponse) Reset() {
-	*x = RestoreResponse{}
+func (x *RestoreApplicationResponse) Reset() {
+	*x = RestoreApplicationResponse{}
 	mi := &file_wherry_v1_history_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *RestoreResponse) String() string {
+func (x *RestoreApplicationResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*RestoreResponse) ProtoMessage() {}
+func (*RestoreApplicationResponse) ProtoMessage() {}
 
-func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
+func (x *RestoreApplicationResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_wherry_v1_history_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -840,33 +840,33 @@ func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
-func (*RestoreResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use RestoreApplicationResponse.ProtoReflect.Descriptor instead.
+func (*RestoreApplicationResponse) Descriptor() ([]byte, []int) {
 	return file_wherry_v1_history_proto_rawDescGZIP(), []int{7}
 }
 
-func (x *RestoreResponse) GetPlan() *RestorePlan {
+func (x *RestoreApplicationResponse) GetPlan() *RestorePlan {
 	if x != nil {
 		return x.Plan
 	}
 	return nil
 }
 
-func (x *RestoreResponse) GetProgress() *Progress {
+func (x *RestoreApplicationResponse) GetProgress() *Progress {
 	if x != nil {
 		return x.Progress
 	}
 	return nil
 }
 
-func (x *RestoreResponse) GetRestoredBytes() int64 {
+func (x *RestoreApplicationResponse) GetRestoredBytes() int64 {
 	if x != nil {
 		return x.RestoredBytes
 	}
 	return 0
 }
 
-func (x *RestoreResponse) GetTotalBytes() int64 {
+func (x *RestoreApplicationResponse) GetTotalBytes() int64 {
 	if x != nil {
 		return x.TotalBytes
 	}
@@ -1178,11 +1178,12 @@ var File_wherry_v1_history_proto protoreflect.FileDescriptor
 
 const file_wherry_v1_history_proto_rawDesc = "" +
 	"\n" +
-	"\x17wherry/v1/history.proto\x12\twherry.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17wherry/v1/volumes.proto\"\x93\x01\n" +
+	"\x17wherry/v1/history.proto\x12\twherry.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17wherry/v1/volumes.proto\"\x8e\x01\n" +
 	"\x18ListRestorePointsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x123\n" +
-	"\asubject\x18\x02 \x01(\v2\x19.wherry.v1.HistorySubjectR\asubject\x12$\n" +
-	"\x0ewait_for_nodes\x18\x03 \x01(\bR\fwaitForNodes\"8\n" +
+	"\asubject\x18\x02 \x01(\v2\x19.wherry.v1.HistorySubjectR\asubject\x12\x1f\n" +
+	"\vawait_nodes\x18\x03 \x01(\bR\n" +
+	"awaitNodes\"8\n" +
 	"\x0eHistorySubject\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"\x98\x01\n" +
@@ -1215,8 +1216,8 @@ const file_wherry_v1_history_proto_rawDesc = "" +
 	"\x06images\x18\t \x03(\tR\x06images\x12\"\n" +
 	"\finconsistent\x18\n" +
 	" \x01(\bR\finconsistentB\x06\n" +
-	"\x04data\"\x91\x03\n" +
-	"\x0eRestoreRequest\x12\x1c\n" +
+	"\x04data\"\x9c\x03\n" +
+	"\x19RestoreApplicationRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x123\n" +
 	"\asubject\x18\x02 \x01(\v2\x19.wherry.v1.HistorySubjectR\asubject\x12\x16\n" +
 	"\x05point\x18\x03 \x01(\tH\x00R\x05point\x12=\n" +
@@ -1232,8 +1233,8 @@ const file_wherry_v1_history_proto_rawDesc = "" +
 	" \x01(\tR\trequestId\x12\x1f\n" +
 	"\vfollow_only\x18\v \x01(\bR\n" +
 	"followOnlyB\b\n" +
-	"\x06moment\"\xb6\x01\n" +
-	"\x0fRestoreResponse\x12*\n" +
+	"\x06moment\"\xc1\x01\n" +
+	"\x1aRestoreApplicationResponse\x12*\n" +
 	"\x04plan\x18\x01 \x01(\v2\x16.wherry.v1.RestorePlanR\x04plan\x12/\n" +
 	"\bprogress\x18\x02 \x01(\v2\x13.wherry.v1.ProgressR\bprogress\x12%\n" +
 	"\x0erestored_bytes\x18\x03 \x01(\x03R\rrestoredBytes\x12\x1f\n" +
@@ -1274,10 +1275,10 @@ const file_wherry_v1_history_proto_rawDesc = "" +
 	"\x15DATA_COPY_FORM_VOLUME\x10\x01\x12\x18\n" +
 	"\x14DATA_COPY_FORM_TRASH\x10\x02\x12\x1b\n" +
 	"\x17DATA_COPY_FORM_SNAPSHOT\x10\x03\x12\x19\n" +
-	"\x15DATA_COPY_FORM_BACKUP\x10\x042\x86\x02\n" +
+	"\x15DATA_COPY_FORM_BACKUP\x10\x042\xa7\x02\n" +
 	"\aHistory\x12c\n" +
-	"\x11ListRestorePoints\x12#.wherry.v1.ListRestorePointsRequest\x1a$.wherry.v1.ListRestorePointsResponse\"\x03\x90\x02\x01\x12B\n" +
-	"\aRestore\x12\x19.wherry.v1.RestoreRequest\x1a\x1a.wherry.v1.RestoreResponse0\x01\x12R\n" +
+	"\x11ListRestorePoints\x12#.wherry.v1.ListRestorePointsRequest\x1a$.wherry.v1.ListRestorePointsResponse\"\x03\x90\x02\x01\x12c\n" +
+	"\x12RestoreApplication\x12$.wherry.v1.RestoreApplicationRequest\x1a%.wherry.v1.RestoreApplicationResponse0\x01\x12R\n" +
 	"\rCancelRestore\x12\x1f.wherry.v1.CancelRestoreRequest\x1a .wherry.v1.CancelRestoreResponseBQ\n" +
 	"\rdev.wherry.v1B\fHistoryProtoP\x01Z0github.com/wherry-project/wherry/client/wherryv1b\x06proto3"
 
@@ -1296,22 +1297,22 @@ func file_wherry_v1_history_proto_rawDescGZIP() []byte {
 var file_wherry_v1_history_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
 var file_wherry_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_wherry_v1_history_proto_goTypes = []any{
-	(RestorePointReason)(0),           // 0: wherry.v1.RestorePointReason
-	(DataCopyForm)(0),                 // 1: wherry.v1.DataCopyForm
-	(*ListRestorePointsRequest)(nil),  // 2: wherry.v1.ListRestorePointsRequest
-	(*HistorySubject)(nil),            // 3: wherry.v1.HistorySubject
-	(*ListRestorePointsResponse)(nil), // 4: wherry.v1.ListRestorePointsResponse
-	(*UnavailablePlace)(nil),          // 5: wherry.v1.UnavailablePlace
-	(*RestorePoint)(nil),              // 6: wherry.v1.RestorePoint
-	(*DataCopy)(nil),                  // 7: wherry.v1.DataCopy
-	(*RestoreRequest)(nil),            // 8: wherry.v1.RestoreRequest
-	(*RestoreResponse)(nil),           // 9: wherry.v1.RestoreResponse
-	(*RestorePlan)(nil),               // 10: wherry.v1.RestorePlan
-	(*ClaimRestore)(nil),              // 11: wherry.v1.ClaimRestore
-	(*CancelRestoreRequest)(nil),      // 12: wherry.v1.CancelRestoreRequest
-	(*CancelRestoreResponse)(nil),     // 13: wherry.v1.CancelRestoreResponse
-	(*timestamppb.Timestamp)(nil),     // 14: google.protobuf.Timestamp
-	(*Progress)(nil),                  // 15: wherry.v1.Progress
+	(RestorePointReason)(0),            // 0: wherry.v1.RestorePointReason
+	(DataCopyForm)(0),                  // 1: wherry.v1.DataCopyForm
+	(*ListRestorePointsRequest)(nil),   // 2: wherry.v1.ListRestorePointsRequest
+	(*HistorySubject)(nil),             // 3: wherry.v1.HistorySubject
+	(*ListRestorePointsResponse)(nil),  // 4: wherry.v1.ListRestorePointsResponse
+	(*UnavailablePlace)(nil),           // 5: wherry.v1.UnavailablePlace
+	(*RestorePoint)(nil),               // 6: wherry.v1.RestorePoint
+	(*DataCopy)(nil),                   // 7: wherry.v1.DataCopy
+	(*RestoreApplicationRequest)(nil),  // 8: wherry.v1.RestoreApplicationRequest
+	(*RestoreApplicationResponse)(nil), // 9: wherry.v1.RestoreApplicationResponse
+	(*RestorePlan)(nil),                // 10: wherry.v1.RestorePlan
+	(*ClaimRestore)(nil),               // 11: wherry.v1.ClaimRestore
+	(*CancelRestoreRequest)(nil),       // 12: wherry.v1.CancelRestoreRequest
+	(*CancelRestoreResponse)(nil),      // 13: wherry.v1.CancelRestoreResponse
+	(*timestamppb.Timestamp)(nil),      // 14: google.protobuf.Timestamp
+	(*Progress)(nil),                   // 15: wherry.v1.Progress
 }
 var file_wherry_v1_history_proto_depIdxs = []int32{
 	3,  // 0: wherry.v1.ListRestorePointsRequest.subject:type_name -> wherry.v1.HistorySubject
@@ -1324,19 +1325,19 @@ var file_wherry_v1_history_proto_depIdxs = []int32{
 	1,  // 7: wherry.v1.DataCopy.form:type_name -> wherry.v1.DataCopyForm
 	14, // 8: wherry.v1.DataCopy.create_time:type_name -> google.protobuf.Timestamp
 	14, // 9: wherry.v1.DataCopy.expire_time:type_name -> google.protobuf.Timestamp
-	3,  // 10: wherry.v1.RestoreRequest.subject:type_name -> wherry.v1.HistorySubject
-	14, // 11: wherry.v1.RestoreRequest.latest_time:type_name -> google.protobuf.Timestamp
-	10, // 12: wherry.v1.RestoreResponse.plan:type_name -> wherry.v1.RestorePlan
-	15, // 13: wherry.v1.RestoreResponse.progress:type_name -> wherry.v1.Progress
+	3,  // 10: wherry.v1.RestoreApplicationRequest.subject:type_name -> wherry.v1.HistorySubject
+	14, // 11: wherry.v1.RestoreApplicationRequest.latest_time:type_name -> google.protobuf.Timestamp
+	10, // 12: wherry.v1.RestoreApplicationResponse.plan:type_name -> wherry.v1.RestorePlan
+	15, // 13: wherry.v1.RestoreApplicationResponse.progress:type_name -> wherry.v1.Progress
 	11, // 14: wherry.v1.RestorePlan.claims:type_name -> wherry.v1.ClaimRestore
 	14, // 15: wherry.v1.RestorePlan.objects_time:type_name -> google.protobuf.Timestamp
 	7,  // 16: wherry.v1.ClaimRestore.copy:type_name -> wherry.v1.DataCopy
 	3,  // 17: wherry.v1.CancelRestoreRequest.subject:type_name -> wherry.v1.HistorySubject
 	2,  // 18: wherry.v1.History.ListRestorePoints:input_type -> wherry.v1.ListRestorePointsRequest
-	8,  // 19: wherry.v1.History.Restore:input_type -> wherry.v1.RestoreRequest
+	8,  // 19: wherry.v1.History.RestoreApplication:input_type -> wherry.v1.RestoreApplicationRequest
 	12, // 20: wherry.v1.History.CancelRestore:input_type -> wherry.v1.CancelRestoreRequest
 	4,  // 21: wherry.v1.History.ListRestorePoints:output_type -> wherry.v1.ListRestorePointsResponse
-	9,  // 22: wherry.v1.History.Restore:output_type -> wherry.v1.RestoreResponse
+	9,  // 22: wherry.v1.History.RestoreApplication:output_type -> wherry.v1.RestoreApplicationResponse
 	13, // 23: wherry.v1.History.CancelRestore:output_type -> wherry.v1.CancelRestoreResponse
 	21, // [21:24] is the sub-list for method output_type
 	18, // [18:21] is the sub-list for method input_type
@@ -1355,8 +1356,8 @@ func file_wherry_v1_history_proto_init() {
 		(*DataCopy_Claim)(nil),
 	}
 	file_wherry_v1_history_proto_msgTypes[6].OneofWrappers = []any{
-		(*RestoreRequest_Point)(nil),
-		(*RestoreRequest_LatestTime)(nil),
+		(*RestoreApplicationRequest_Point)(nil),
+		(*RestoreApplicationRequest_LatestTime)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -19,9 +19,9 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	History_ListRestorePoints_FullMethodName = "/wherry.v1.History/ListRestorePoints"
-	History_Restore_FullMethodName           = "/wherry.v1.History/Restore"
-	History_CancelRestore_FullMethodName     = "/wherry.v1.History/CancelRestore"
+	History_ListRestorePoints_FullMethodName  = "/wherry.v1.History/ListRestorePoints"
+	History_RestoreApplication_FullMethodName = "/wherry.v1.History/RestoreApplication"
+	History_CancelRestore_FullMethodName      = "/wherry.v1.History/CancelRestore"
 )
 
 // HistoryClient is the client API for History service.
@@ -34,13 +34,13 @@ type HistoryClient interface {
 	// caller needs the rights to list the claims and the pods of the namespace. Only
 	// administrators get the points of a former namespace with the same name.
 	ListRestorePoints(ctx context.Context, in *ListRestorePointsRequest, opts ...grpc.CallOption) (*ListRestorePointsResponse, error)
-	// Restore returns a namespace, a workload or a claim to a restore point. Only cluster
+	// RestoreApplication returns a namespace, a workload or a claim to a restore point. Only cluster
 	// administrators may call it. The first response has the plan, and means that the restore
 	// is stored: it continues if the call ends. The status OK means that it is complete.
 	//
 	// If the caller must choose a point, the error is FAILED_PRECONDITION, with a violation of
 	// the type CHOICE and the subject points/ID for each candidate.
-	Restore(ctx context.Context, in *RestoreRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[RestoreResponse], error)
+	RestoreApplication(ctx context.Context, in *RestoreApplicationRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[RestoreApplicationResponse], error)
 	// CancelRestore ends the unfinished and failed restores of a namespace, a workload or a
 	// claim. Their pods start with the data that the claims have then.
 	CancelRestore(ctx context.Context, in *CancelRestoreRequest, opts ...grpc.CallOption) (*CancelRestoreResponse, error)
@@ -64,13 +64,13 @@ func (c *historyClient) ListRestorePoints(ctx context.Context, in *ListRestorePo
 	return out, nil
 }
 
-func (c *historyClient) Restore(ctx context.Context, in *RestoreRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[RestoreResponse], error) {
+func (c *historyClient) RestoreApplication(ctx context.Context, in *RestoreApplicationRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[RestoreApplicationResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &History_ServiceDesc.Streams[0], History_Restore_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &History_ServiceDesc.Streams[0], History_RestoreApplication_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
-	x := &grpc.GenericClientStream[RestoreRequest, RestoreResponse]{ClientStream: stream}
+	x := &grpc.GenericClientStream[RestoreApplicationRequest, RestoreApplicationResponse]{ClientStream: stream}
 	if err := x.ClientStream.SendMsg(in); err != nil {
 		return nil, err
 	}
@@ -81,7 +81,7 @@ func (c *historyClient) Restore(ctx context.Context, in *RestoreRequest, opts ..
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type History_RestoreClient = grpc.ServerStreamingClient[RestoreResponse]
+type History_RestoreApplicationClient = grpc.ServerStreamingClient[RestoreApplicationResponse]
 
 func (c *historyClient) CancelRestore(ctx context.Context, in *CancelRestoreRequest, opts ...grpc.CallOption) (*CancelRestoreResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -103,13 +103,13 @@ type HistoryServer interface {
 	// caller needs the rights to list the claims and the pods of the namespace. Only
 	// administrators get the points of a former namespace with the same name.
 	ListRestorePoints(context.Context, *ListRestorePointsRequest) (*ListRestorePointsResponse, error)
-	// Restore returns a namespace, a workload or a claim to a restore point. Only cluster
+	// RestoreApplication returns a namespace, a workload or a claim to a restore point. Only cluster
 	// administrators may call it. The first response has the plan, and means that the restore
 	// is stored: it continues if the call ends. The status OK means that it is complete.
 	//
 	// If the caller must choose a point, the error is FAILED_PRECONDITION, with a violation of
 	// the type CHOICE and the subject points/ID for each candidate.
-	Restore(*RestoreRequest, grpc.ServerStreamingServer[RestoreResponse]) error
+	RestoreApplication(*RestoreApplicationRequest, grpc.ServerStreamingServer[RestoreApplicationResponse]) error
 	// CancelRestore ends the unfinished and failed restores of a namespace, a workload or a
 	// claim. Their pods start with the data that the claims have then.
 	CancelRestore(context.Context, *CancelRestoreRequest) (*CancelRestoreResponse, error)
@@ -126,8 +126,8 @@ type UnimplementedHistoryServer struct{}
 func (UnimplementedHistoryServer) ListRestorePoints(context.Context, *ListRestorePointsRequest) (*ListRestorePointsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListRestorePoints not implemented")
 }
-func (UnimplementedHistoryServer) Restore(*RestoreRequest, grpc.ServerStreamingServer[RestoreResponse]) error {
-	return status.Error(codes.Unimplemented, "method Restore not implemented")
+func (UnimplementedHistoryServer) RestoreApplication(*RestoreApplicationRequest, grpc.ServerStreamingServer[RestoreApplicationResponse]) error {
+	return status.Error(codes.Unimplemented, "method RestoreApplication not implemented")
 }
 func (UnimplementedHistoryServer) CancelRestore(context.Context, *CancelRestoreRequest) (*CancelRestoreResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CancelRestore not implemented")
@@ -171,16 +171,16 @@ func _History_ListRestorePoints_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
-func _History_Restore_Handler(srv interface{}, stream grpc.ServerStream) error {
-	m := new(RestoreRequest)
+func _History_RestoreApplication_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(RestoreApplicationRequest)
 	if err := stream.RecvMsg(m); err != nil {
 		return err
 	}
-	return srv.(HistoryServer).Restore(m, &grpc.GenericServerStream[RestoreRequest, RestoreResponse]{ServerStream: stream})
+	return srv.(HistoryServer).RestoreApplication(m, &grpc.GenericServerStream[RestoreApplicationRequest, RestoreApplicationResponse]{ServerStream: stream})
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type History_RestoreServer = grpc.ServerStreamingServer[RestoreResponse]
+type History_RestoreApplicationServer = grpc.ServerStreamingServer[RestoreApplicationResponse]
 
 func _History_CancelRestore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CancelRestoreRequest)
@@ -218,8 +218,8 @@ var History_ServiceDesc = grpc.ServiceDesc{
 	},
 	Streams: []grpc.StreamDesc{
 		{
-			StreamName:    "Restore",
-			Handler:       _History_Restore_Handler,
+			StreamName:    "RestoreApplication",
+			Handler:       _History_RestoreApplication_Handler,
 			ServerStreams: true,
 		},
 	},

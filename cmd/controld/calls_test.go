@@ -95,8 +95,8 @@ func publicCalls(b *callsBed) []publicCall {
 
 		{"History.ListRestorePoints", viewers, &wherryv1.ListRestorePointsRequest{Namespace: "victim"}},
 		{"History.ListRestorePoints", tenants, &wherryv1.ListRestorePointsRequest{Namespace: "other"}},
-		{"History.Restore", administrators, &wherryv1.RestoreRequest{Namespace: "victim"}},
-		{"History.Restore", administrators, &wherryv1.RestoreRequest{Namespace: "other"}},
+		{"History.RestoreApplication", administrators, &wherryv1.RestoreApplicationRequest{Namespace: "victim"}},
+		{"History.RestoreApplication", administrators, &wherryv1.RestoreApplicationRequest{Namespace: "other"}},
 		{"History.CancelRestore", administrators, &wherryv1.CancelRestoreRequest{Namespace: "victim"}},
 		{"History.CancelRestore", administrators, &wherryv1.CancelRestoreRequest{Namespace: "other"}},
 
@@ -300,7 +300,7 @@ func (b *callsBed) checkAccess(t *testing.T, m protoreflect.MethodDescriptor, ro
 // checkHarmless checks that a read, or a write with validate_only, succeeds and changes nothing.
 func (b *callsBed) checkHarmless(t *testing.T, m protoreflect.MethodDescriptor, row publicCall) {
 	_, err := b.callHarmlessly(t, b.admin, m, validating(row.request))
-	needsPoint := row.method == "History.Restore" || row.method == "History.CancelRestore" // there is none
+	needsPoint := row.method == "History.RestoreApplication" || row.method == "History.CancelRestore" // there is none
 	lacksPoint := needsPoint && slices.Contains([]codes.Code{codes.NotFound, codes.FailedPrecondition}, status.Code(err))
 	if err != nil && !lacksPoint {
 		t.Errorf("the administrator sent {%.200v}: %v", validating(row.request), err)

@@ -81,7 +81,7 @@ func (c *composeCommands) inNamespace(
 func (c *console) claimsWithHistory(ctx context.Context, client wherryv1.HistoryClient, namespace string) (names []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	request := &wherryv1.ListRestorePointsRequest{Namespace: namespace, WaitForNodes: true}
+	request := &wherryv1.ListRestorePointsRequest{Namespace: namespace, AwaitNodes: true}
 	list, err := client.ListRestorePoints(ctx, request, grpc.MaxCallRecvMsgSize(maxHistory))
 	for _, p := range list.GetPoints() {
 		for _, data := range p.GetCopies() {

@@ -123,7 +123,7 @@ func (r *restoring) run(ctx context.Context, namespace string, args []string) er
 	return r.carryOut(ctx, request, plan)
 }
 
-func (r *restoring) request(namespace string, args []string, now time.Time) (*wherryv1.RestoreRequest, error) {
+func (r *restoring) request(namespace string, args []string, now time.Time) (*wherryv1.RestoreApplicationRequest, error) {
 	subject, err := parseSubject(args)
 	if err != nil {
 		return nil, err
@@ -131,13 +131,19 @@ func (r *restoring) request(namespace string, args []string, now time.Time) (*wh
 	if r.as != "" && subject.GetKind() != claimKind {
 		return nil, errors.New("--as is only for a claim: name it as pvc/NAME")
 	}
-	request := &wherryv1.RestoreRequest{Namespace: namespace, Subject: subject, DataOnly: r.dataOnly, TargetClaim: r.as, Node: r.node}
+	request := &wherryv1.RestoreApplicationRequest{
+		Namespace:   namespace,
+		Subject:     subject,
+		DataOnly:    r.dataOnly,
+		TargetClaim: r.as,
+		Node:        r.node,
+	}
 	switch at, err := statefile.ParseTime(r.to, now); {
 	case r.to == "":
 	case err == nil:
-		request.Moment = &wherryv1.RestoreRequest_LatestTime{LatestTime: timestamppb.New(at)}
+		request.Moment = &wherryv1.RestoreApplicationRequest_LatestTime{LatestTime: timestamppb.New(at)}
 	default:
-		request.Moment = &wherryv1.RestoreRequest_Point{Point: r.to}
+		request.Moment = &wherryv1.RestoreApplicationRequest_Point{Point: r.to}
 	}
 	return request, nil
 }
@@ -163,10 +169,10 @@ func (r *restoring) commandLine(namespace string, args []string) string {
 	return strings.Join(words, " ")
 }
 
-func (r *restoring) plan(ctx context.Context, request *wherryv1.RestoreRequest) (plan *wherryv1.RestorePlan, err error) {
+func (r *restoring) plan(ctx context.Context, request *wherryv1.RestoreApplicationRequest) (plan *wherryv1.RestorePlan, err error) {
 	request.ValidateOnly = true
-	stream, err := r.client.Restore(ctx, request)
-	err = receiveAll(stream, err, func(resp *wherryv1.RestoreResponse) error {
+	stream, err := r.client.RestoreApplication(ctx, request)
+	err = receiveAll(stream, err, func(resp *wherryv1.RestoreApplicationResponse) error {
 		plan = resp.GetPlan()
 		return nil
 	})
@@ -188,7 +194,9 @@ func choicesIn(err error) (choices []apierr.Violation) {
 }
 
 // choose returns the point that the user chooses. Without a terminal or a valid answer, its error has the command for each point.
-func (r *restoring) choose(ctx context.Context, command, why string, choices []apierr.Violation) (*wherryv1.RestoreRequest_Point, error) {
+func (r *restoring) choose(
+	ctx context.Context, command, why string, choices []apierr.Violation,
+) (*wherryv1.RestoreApplicationRequest_Point, error) {
 	var menu, commands strings.Builder
 	for i, c := range choices {
 		fmt.Fprintf(&menu, "  %d) %s: %s\n", i+1, c.Subject, oneLine(c.Description))
@@ -201,22 +209,22 @@ func (r *restoring) choose(ctx context.Context, command, why string, choices []a
 		}
 		for i, c := range choices {
 			if answer == c.Subject || answer == strconv.Itoa(i+1) {
-				return &wherryv1.RestoreRequest_Point{Point: c.Subject}, nil
+				return &wherryv1.RestoreApplicationRequest_Point{Point: c.Subject}, nil
 			}
 		}
 	}
 	return nil, fmt.Errorf("%s; name the point to use:%s", oneLine(why), &commands)
 }
 
-func (r *restoring) carryOut(ctx context.Context, request *wherryv1.RestoreRequest, plan *wherryv1.RestorePlan) error {
+func (r *restoring) carryOut(ctx context.Context, request *wherryv1.RestoreApplicationRequest, plan *wherryv1.RestorePlan) error {
 	request.ValidateOnly = false
 	request.Etag = plan.GetEtag()
 	var rate byteRate
 	call := func(ctx context.Context, f *follower) error {
 		request.RequestId = f.requestID
 		request.FollowOnly = f.stored || plan.GetRunning()
-		stream, err := r.client.Restore(ctx, request)
-		return receiveAll(stream, err, func(resp *wherryv1.RestoreResponse) error {
+		stream, err := r.client.RestoreApplication(ctx, request)
+		return receiveAll(stream, err, func(resp *wherryv1.RestoreApplicationResponse) error {
 			f.show(resp.GetProgress(), true)
 			if resp.GetTotalBytes() > 0 {
 				f.report.Show(rate.describe(resp.GetRestoredBytes(), resp.GetTotalBytes(), time.Now()))
@@ -236,7 +244,7 @@ func (r *restoring) carryOut(ctx context.Context, request *wherryv1.RestoreReque
 }
 
 // end cancels the unfinished and failed restores.
-func (r *restoring) end(ctx context.Context, request *wherryv1.RestoreRequest) error {
+func (r *restoring) end(ctx context.Context, request *wherryv1.RestoreApplicationRequest) error {
 	resp, err := r.client.CancelRestore(ctx,
 		&wherryv1.CancelRestoreRequest{Namespace: request.GetNamespace(), Subject: request.GetSubject(), ValidateOnly: r.dryRun})
 	if err != nil {

@@ -68,7 +68,7 @@ func copyName(c *wherryv1.DataCopy) string {
 	}
 }
 
-func (r *restoring) printResult(request *wherryv1.RestoreRequest, plan *wherryv1.RestorePlan) {
+func (r *restoring) printResult(request *wherryv1.RestoreApplicationRequest, plan *wherryv1.RestorePlan) {
 	replaced := len(plan.GetUpdatedObjects()) > 0
 	for _, c := range plan.GetClaims() {
 		fmt.Fprintf(r.Out, "claim %s/%s: restored %s\n", request.GetNamespace(), c.GetClaim(), copyName(c.GetCopy()))

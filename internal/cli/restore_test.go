@@ -21,7 +21,7 @@ type fakeRestores struct {
 	calls chan string
 }
 
-func (f fakeRestores) Restore(r *wherryv1.RestoreRequest, out wherryv1.History_RestoreServer) error {
+func (f fakeRestores) RestoreApplication(r *wherryv1.RestoreApplicationRequest, out wherryv1.History_RestoreApplicationServer) error {
 	switch {
 	case r.GetMoment() == nil:
 		return apierr.FailedPrecondition(errors.New("it was deleted twice"),
@@ -32,7 +32,7 @@ func (f fakeRestores) Restore(r *wherryv1.RestoreRequest, out wherryv1.History_R
 		f.calls <- "plan:" + r.GetPoint()
 		plan := &wherryv1.RestorePlan{Etag: "seen", Running: r.GetPoint() == "running"}
 		plan.Claims = []*wherryv1.ClaimRestore{{Claim: "data", ReplacesData: true}}
-		return out.Send(&wherryv1.RestoreResponse{Plan: plan})
+		return out.Send(&wherryv1.RestoreApplicationResponse{Plan: plan})
 	case r.GetPoint() == "damaged":
 		return apierr.FailedPrecondition(errors.New("a pack is damaged"))
 	case r.GetFollowOnly():
@@ -40,7 +40,7 @@ func (f fakeRestores) Restore(r *wherryv1.RestoreRequest, out wherryv1.History_R
 		return nil
 	}
 	f.calls <- "restore:" + r.GetEtag()
-	if err := out.Send(&wherryv1.RestoreResponse{}); err != nil {
+	if err := out.Send(&wherryv1.RestoreApplicationResponse{}); err != nil {
 		return err
 	}
 	return apierr.Unavailable("lost")

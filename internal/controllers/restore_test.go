@@ -132,7 +132,7 @@ func TestRestoreStops(t *testing.T) {
 	})
 	run("the only claim fails", func(w *shopCluster) {
 		w.damaged = "b"
-		request := &wherryv1.RestoreRequest{Namespace: "shop", Subject: claimSubject("b")}
+		request := &wherryv1.RestoreApplicationRequest{Namespace: "shop", Subject: claimSubject("b")}
 		callRestore(w.t, w.history(w.disk, w.backups), request, points.LastBackup).ends(w.run, "keeps its present data")
 		w.wantRunning("2")
 	})
@@ -197,8 +197,8 @@ func claimSubject(name string) *wherryv1.HistorySubject {
 	return &wherryv1.HistorySubject{Kind: "PersistentVolumeClaim", Name: name}
 }
 
-// restoreTo calls Restore for the namespace default, all of whose volumes have data.
-func (c *cluster) restoreTo(point string, r *wherryv1.RestoreRequest) restoreCall {
+// restoreTo calls RestoreApplication for the namespace default, all of whose volumes have data.
+func (c *cluster) restoreTo(point string, r *wherryv1.RestoreApplicationRequest) restoreCall {
 	disk := &fakedisks.Disk{Volumes: map[string]int64{}}
 	for _, v := range list[api.Object](c, pvs, "") {
 		disk.Volumes[v.GetName()] = 0
@@ -211,7 +211,7 @@ func TestRestoreUndoesUpdate(t *testing.T) {
 	withBothKinds(t, func(w *rollbackCluster) {
 		w.addRestorer(w.store, nil)
 		kind, _ := w.api.Kinds().ByKey(w.resource)
-		request := &wherryv1.RestoreRequest{Subject: &wherryv1.HistorySubject{Kind: kind.Kind, Name: "app"}}
+		request := &wherryv1.RestoreApplicationRequest{Subject: &wherryv1.HistorySubject{Kind: kind.Kind, Name: "app"}}
 		w.restoreTo(points.LastUpdate, request).ends(w.run, "no such restore point")
 		w.update("good:2")
 		w.register("n2")
@@ -230,11 +230,11 @@ func TestRestoreToSnapshot(t *testing.T) {
 		w.take("monday", "")
 		w.wantReady("monday")
 		w.fill("v2")
-		request := &wherryv1.RestoreRequest{Subject: claimSubject("data")}
+		request := &wherryv1.RestoreApplicationRequest{Subject: claimSubject("data")}
 		w.restoreTo("monday", request).ends(pass, "has no controller")
 		w.restoreTo("tuesday", request).ends(pass, "no such restore point")
-		w.restoreTo("monday", &wherryv1.RestoreRequest{Subject: claimSubject("logs")}).ends(pass, "no such restore point")
-		beside := &wherryv1.RestoreRequest{Subject: claimSubject("data"), TargetClaim: "old", Node: "n2"}
+		w.restoreTo("monday", &wherryv1.RestoreApplicationRequest{Subject: claimSubject("logs")}).ends(pass, "no such restore point")
+		beside := &wherryv1.RestoreApplicationRequest{Subject: claimSubject("data"), TargetClaim: "old", Node: "n2"}
 		w.restoreTo("monday", beside).ends(pass, "")
 		w.wantData("old", "v1")
 		w.wantData("data", "v2")

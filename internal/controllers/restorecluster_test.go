@@ -125,20 +125,20 @@ func (c *cluster) history(disk *fakedisks.Disk, backups *fakebackups.Repository)
 	}
 }
 
-// restoreCall is a call of Restore whose responses are discarded.
+// restoreCall is a call of RestoreApplication whose responses are discarded.
 type restoreCall struct {
 	grpc.ServerStream
 	t      testing.TB
 	result chan error
 }
 
-func (c restoreCall) Context() context.Context           { return c.t.Context() }
-func (restoreCall) Send(*wherryv1.RestoreResponse) error { return nil }
+func (c restoreCall) Context() context.Context                      { return c.t.Context() }
+func (restoreCall) Send(*wherryv1.RestoreApplicationResponse) error { return nil }
 
-func callRestore(t testing.TB, s *history.Server, r *wherryv1.RestoreRequest, point string) restoreCall {
-	r.Moment = &wherryv1.RestoreRequest_Point{Point: point}
+func callRestore(t testing.TB, s *history.Server, r *wherryv1.RestoreApplicationRequest, point string) restoreCall {
+	r.Moment = &wherryv1.RestoreApplicationRequest_Point{Point: point}
 	c := restoreCall{t: t, result: make(chan error, 1)}
-	go func() { c.result <- s.Restore(r, c) }()
+	go func() { c.result <- s.RestoreApplication(r, c) }()
 	synctest.Wait()
 	return c
 }
@@ -219,7 +219,7 @@ func (w *shopCluster) succeeds(err error) {
 }
 
 func (w *shopCluster) restore(point string) restoreCall {
-	return callRestore(w.t, w.history(w.disk, w.backups), &wherryv1.RestoreRequest{Namespace: "shop"}, point)
+	return callRestore(w.t, w.history(w.disk, w.backups), &wherryv1.RestoreApplicationRequest{Namespace: "shop"}, point)
 }
 
 func (w *shopCluster) cancel() {

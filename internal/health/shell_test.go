@@ -164,9 +164,9 @@ func (c *testCluster) serve(address string) (stop func()) {
 // historyService does not follow a restore, because the time stands still during a command.
 type historyService struct{ *history.Server }
 
-func (s historyService) Restore(r *wherryv1.RestoreRequest, out wherryv1.History_RestoreServer) error {
-	first := &firstResponse{History_RestoreServer: out}
-	if err := s.Server.Restore(r, first); !first.sent {
+func (s historyService) RestoreApplication(r *wherryv1.RestoreApplicationRequest, out wherryv1.History_RestoreApplicationServer) error {
+	first := &firstResponse{History_RestoreApplicationServer: out}
+	if err := s.Server.RestoreApplication(r, first); !first.sent {
 		return err
 	}
 	return nil
@@ -174,12 +174,12 @@ func (s historyService) Restore(r *wherryv1.RestoreRequest, out wherryv1.History
 
 // firstResponse ends a call after its first response.
 type firstResponse struct {
-	wherryv1.History_RestoreServer
+	wherryv1.History_RestoreApplicationServer
 	sent bool
 }
 
-func (f *firstResponse) Send(resp *wherryv1.RestoreResponse) error {
-	f.sent = f.History_RestoreServer.Send(resp) == nil
+func (f *firstResponse) Send(resp *wherryv1.RestoreApplicationResponse) error {
+	f.sent = f.History_RestoreApplicationServer.Send(resp) == nil
 	return io.EOF
 }
 

@@ -40,10 +40,10 @@ var activities = map[restorerecord.Phase]string{
 type follower struct {
 	*Server
 	namespace, id string
-	send          func(*wherryv1.RestoreResponse) error
+	send          func(*wherryv1.RestoreApplicationResponse) error
 
 	// The caller has got last, the problem, and so many of the warnings.
-	last    *wherryv1.RestoreResponse
+	last    *wherryv1.RestoreApplicationResponse
 	problem string
 	warned  int
 	// arrived has the bytes of each claim, as of measured.
@@ -97,7 +97,7 @@ func outcome(r *restorerecord.Restore, namespace string) error {
 
 // report sends the progress, if it has changed.
 func (f *follower) report(ctx context.Context, r *restorerecord.Restore) error {
-	resp := &wherryv1.RestoreResponse{Progress: &wherryv1.Progress{Detail: activities[r.Phase]}}
+	resp := &wherryv1.RestoreApplicationResponse{Progress: &wherryv1.Progress{Detail: activities[r.Phase]}}
 	resp.Progress.Warnings = r.Warnings[min(f.warned, len(r.Warnings)):]
 	f.warned = len(r.Warnings)
 	if r.Running() && r.Problem != "" && r.Problem != f.problem {

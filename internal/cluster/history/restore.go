@@ -31,7 +31,7 @@ const (
 	// The limits of a request_id and of the name of a point, in bytes.
 	maxRequestID = 128
 	maxPointName = 512
-	// maxCalls limits the open calls of Restore on one member.
+	// maxCalls limits the open calls of RestoreApplication on one member.
 	maxCalls = 64
 	// maxChoices limits the points in an error.
 	maxChoices = 10
@@ -61,12 +61,14 @@ func (s *Server) admitAdmin(ctx context.Context, namespace string, subject *wher
 	return user, key, err
 }
 
-// Restore implements wherryv1.HistoryServer.
-func (s *Server) Restore(r *wherryv1.RestoreRequest, out wherryv1.History_RestoreServer) error {
+// RestoreApplication implements wherryv1.HistoryServer.
+func (s *Server) RestoreApplication(r *wherryv1.RestoreApplicationRequest, out wherryv1.History_RestoreApplicationServer) error {
 	return statusError(s.restore(out.Context(), r, out.Send), r.GetNamespace())
 }
 
-func (s *Server) restore(ctx context.Context, r *wherryv1.RestoreRequest, send func(*wherryv1.RestoreResponse) error) error {
+func (s *Server) restore(
+	ctx context.Context, r *wherryv1.RestoreApplicationRequest, send func(*wherryv1.RestoreApplicationResponse) error,
+) error {
 	user, subject, err := s.admitAdmin(ctx, r.GetNamespace(), r.GetSubject())
 	if err != nil {
 		return err
@@ -91,14 +93,14 @@ func (s *Server) restore(ctx context.Context, r *wherryv1.RestoreRequest, send f
 	}
 	plan := describePlan(restore.Plan)
 	plan.Running = restore.ID != wanted.ID
-	if err := send(&wherryv1.RestoreResponse{Plan: plan}); err != nil || r.GetValidateOnly() {
+	if err := send(&wherryv1.RestoreApplicationResponse{Plan: plan}); err != nil || r.GetValidateOnly() {
 		return err
 	}
 	f := follower{Server: s, namespace: request.Namespace, id: restore.ID, send: send}
 	return f.follow(ctx)
 }
 
-func parseRequest(r *wherryv1.RestoreRequest, subject api.Key) (restoreplan.Request, error) {
+func parseRequest(r *wherryv1.RestoreApplicationRequest, subject api.Key) (restoreplan.Request, error) {
 	request := restoreplan.Request{
 		Namespace: r.GetNamespace(),
 		Subject:   subject,
@@ -128,7 +130,7 @@ func parseRequest(r *wherryv1.RestoreRequest, subject api.Key) (restoreplan.Requ
 
 // findOrBegin returns the restore that an earlier call has begun for the request, or plans and stores wanted.
 func (s *Server) findOrBegin(
-	ctx context.Context, r *wherryv1.RestoreRequest, request restoreplan.Request, wanted restorerecord.Restore,
+	ctx context.Context, r *wherryv1.RestoreApplicationRequest, request restoreplan.Request, wanted restorerecord.Restore,
 ) (*restorerecord.Restore, error) {
 	snap, log, err := s.loadLog(ctx, request.Namespace, store.Linearizable)
 	if err != nil {

@@ -22,19 +22,19 @@ func (b *bed) wantError(err error, words string) {
 	}
 }
 
-type request = wherryv1.RestoreRequest
+type request = wherryv1.RestoreApplicationRequest
 
 func requestFor(point string) *request {
 	return &request{
 		Namespace: "shop",
 		Subject:   &wherryv1.HistorySubject{Kind: claimKind, Name: "data"},
-		Moment:    &wherryv1.RestoreRequest_Point{Point: point},
+		Moment:    &wherryv1.RestoreApplicationRequest_Point{Point: point},
 	}
 }
 
 // call hangs up after the first response.
 func (b *bed) call(r *request) (plan *wherryv1.RestorePlan, err error) {
-	err = b.server.restore(b.Context(), r, func(resp *wherryv1.RestoreResponse) error {
+	err = b.server.restore(b.Context(), r, func(resp *wherryv1.RestoreApplicationResponse) error {
 		plan = resp.GetPlan()
 		return context.Canceled
 	})

@@ -42,7 +42,7 @@ type Server struct {
 	Authorize func(u api.User, t api.Target, verb string) error
 
 	inventory inventory
-	// calls counts the open calls of Restore.
+	// calls counts the open calls of RestoreApplication.
 	calls atomic.Int32
 }
 
@@ -110,7 +110,7 @@ func (s *Server) load(
 	if err != nil {
 		return catalog{}, nil, err
 	}
-	known, err := s.inventory.refresh(ctx, s.Nodes, &c, r.GetWaitForNodes())
+	known, err := s.inventory.refresh(ctx, s.Nodes, &c, r.GetAwaitNodes())
 	if err != nil {
 		return catalog{}, nil, err
 	}
