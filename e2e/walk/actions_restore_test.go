@@ -81,19 +81,38 @@ func undoWithData(u *call) { u.restore(u.app.workload, "--to", beforeUpdate) }
 
 func hasPodWithTwoClaims(_ *cluster, a *app) bool { return len(a.writers[0].claims) > 1 }
 
-func isUpdated(_ *cluster, a *app) bool {
-	last, _, _ := a.writers[0].state()
-	return last.Version > 1
+// firstBackup returns the ID of an application's oldest backup and the version that has written it, or zero values.
+func firstBackup(c *cluster, a *app) (id string, version int) {
+	backups := c.catalog.backups(a.name, a.claims()[0])
+	if len(backups) == 0 {
+		return "", 0
+	}
+	found, err := c.catalog.readBackup(c.t.Context(), backups[len(backups)-1])
+	if err != nil || len(found.rows) == 0 {
+		return "", 0
+	}
+	return found.name, found.rows[len(found.rows)-1].Version
 }
 
-// restoreFirstVersion returns the claims and the template to the backup that the setup has made.
-func restoreFirstVersion(u *call) {
-	backups := u.cluster.catalog.backups(u.app.name, u.app.claims()[0])
-	if len(backups) == 0 {
-		return
+func hasBackupOfOtherVersion(c *cluster, a *app) bool {
+	id, version := firstBackup(c, a)
+	last, _, _ := a.writers[0].state()
+	return id != "" && version != last.Version
+}
+
+func updateWithBackup(u *call) {
+	if !hasBackups(u.cluster, u.app) {
+		backUp(u)
 	}
-	u.restore("--to", backupID(backups[len(backups)-1]))
-	u.change(func(i *intent) { i.restoredVersion = 1 })
+	u.update(false)
+}
+
+// restoreVersion returns the claims and the template to the oldest backup.
+func restoreVersion(u *call) {
+	if id, version := firstBackup(u.cluster, u.app); id != "" {
+		u.restore("--to", id)
+		u.change(func(i *intent) { i.restoredVersion = version })
+	}
 }
 
 // undoRestore restores a backup, and takes that back. The claims must then have their former rows.
