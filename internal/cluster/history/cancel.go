@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -64,8 +65,25 @@ func (s *Server) cancel(ctx context.Context, r *wherryv1.CancelRestoreRequest) (
 	case r.GetValidateOnly():
 		return describeCancelled(cancelled), nil
 	default:
-		return describeCancelled(cancelled), s.awaitCancelled(ctx, r.GetNamespace())
+		return s.reportCancelled(ctx, r.GetNamespace(), cancelled)
 	}
+}
+
+// reportCancelled describes restores after their cancellation, during which a transfer may still succeed.
+func (s *Server) reportCancelled(
+	ctx context.Context, namespace string, cancelled []*restorerecord.Restore,
+) (*wherryv1.CancelRestoreResponse, error) {
+	if err := s.awaitCancelled(ctx, namespace); err != nil {
+		return nil, err
+	}
+	_, log, err := s.loadLog(ctx, namespace, store.Linearizable)
+	if err != nil {
+		return nil, err
+	}
+	for i, former := range cancelled {
+		cancelled[i] = cmp.Or(log.Find(func(r *restorerecord.Restore) bool { return r.ID == former.ID }), former)
+	}
+	return describeCancelled(cancelled), nil
 }
 
 func describeCancelled(cancelled []*restorerecord.Restore) *wherryv1.CancelRestoreResponse {

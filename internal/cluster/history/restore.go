@@ -33,8 +33,6 @@ const (
 	maxPointName = 512
 	// maxCalls limits the open calls of RestoreApplication on one member.
 	maxCalls = 64
-	// maxChoices limits the points in an error.
-	maxChoices = 10
 	// maxConflicts limits the attempts to change a log that the leader is changing.
 	maxConflicts = 20
 	// planTimeout limits the making of a plan.
@@ -208,7 +206,7 @@ func statusError(err error, namespace string) error {
 		return transfers.StatusError(err, "namespaces/"+namespace)
 	}
 	var choices []apierr.Violation
-	for _, p := range ambiguity.Choices[:min(len(ambiguity.Choices), maxChoices)] {
+	for _, p := range ambiguity.Choices[:min(len(ambiguity.Choices), restoreplan.MaxChoices)] {
 		choices = append(choices, apierr.Violation{Type: "CHOICE", Subject: "points/" + p.ID(), Description: summarize(p)})
 	}
 	return apierr.FailedPrecondition(errors.New(ambiguity.Why), choices...)

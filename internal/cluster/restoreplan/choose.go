@@ -256,6 +256,10 @@ func lacksVolume(err error) bool {
 
 // errNothingToDo returns the error for a request that would change nothing.
 func errNothingToDo(p *planner) error {
+	if names := slices.Sorted(maps.Keys(p.History.Claims)); p.hasMoment() && p.forNamespace() && len(names) > 0 {
+		return transfers.Refuse(transfers.NoData, "the point has no copy of claim %s, and no object to return: `%s` lists the other points",
+			strings.Join(names, " or "), historyCommand(p))
+	}
 	if p.hasMoment() {
 		return transfers.Refuse(transfers.NoData, "the point has nothing that differs from the present: `%s` lists the others",
 			historyCommand(p))

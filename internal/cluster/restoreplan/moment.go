@@ -46,14 +46,29 @@ func warnOfTimes(p *planner) {
 		return
 	}
 	byTime := func(a, b points.Copy) int { return a.Time.Compare(b.Time) }
-	first := slices.MinFunc(p.copies, byTime)
-	last := slices.MaxFunc(p.copies, byTime)
+	sorted := slices.SortedStableFunc(slices.Values(p.copies), byTime)
+	first := sorted[0]
+	last := sorted[len(sorted)-1]
 	apart := last.Time.Sub(first.Time)
-	if apart > sameMoment || first.Form != last.Form || first.Batch != last.Batch {
+	if len(p.copies) > 1 && !areOfOneMoment(first, last) {
 		p.ops.Warn("the claims are of different moments: %s is %s older than %s", first.Claim, duration.HumanDuration(apart), last.Claim)
 	}
 	if later := p.plan.Source.Time.Sub(last.Time); p.revert && later > sameMoment {
 		p.ops.Warn("the objects are %s newer than the data, and may be of another version", duration.HumanDuration(later))
+	}
+}
+
+// oneDeletion is how far apart the claims of a pod may arrive in the trash if they were deleted together.
+const oneDeletion = 5 * time.Second
+
+func areOfOneMoment(first, last points.Copy) bool {
+	switch apart := last.Time.Sub(first.Time); {
+	case first.Form != last.Form, first.Batch != last.Batch:
+		return false
+	case first.Batch != "":
+		return apart <= sameMoment
+	default: // pods go on writing between two snapshots or two imports
+		return first.Form != points.Snapshot && !first.Superseded() && apart <= oneDeletion
 	}
 }
 

@@ -4,6 +4,7 @@ package restoreplan
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -90,6 +91,38 @@ type planner struct {
 
 // Make returns the plan for a request. The error is a points.Ambiguity if a person must choose a point.
 func Make(ctx context.Context, c Cluster, r Request) (restorerecord.Plan, error) {
+	plan, err := makePlan(ctx, c, r)
+	question, mustChoose := errors.AsType[*points.Ambiguity](err)
+	if !mustChoose {
+		return plan, err
+	}
+	var choices []points.Point
+	for _, point := range question.Choices {
+		if len(choices) < MaxChoices && !refusesSnapshots(ctx, c, r, point) {
+			choices = append(choices, point)
+		}
+	}
+	if len(choices) > 0 { // otherwise each choice at least says what stands in its way
+		question.Choices = choices
+	}
+	return plan, err
+}
+
+// MaxChoices limits the points that a person is offered.
+const MaxChoices = 10
+
+// refusesSnapshots reports whether a point has snapshots that cannot return, for example because their claim has moved.
+func refusesSnapshots(ctx context.Context, c Cluster, r Request, point points.Point) bool {
+	if len(point.Copies) == 0 || point.Copies[0].Form != points.Snapshot {
+		return false
+	}
+	r.Point = point.ID()
+	c.Repository = nil // reading the objects would take seconds for each point
+	_, err := makePlan(ctx, c, r)
+	return err != nil
+}
+
+func makePlan(ctx context.Context, c Cluster, r Request) (restorerecord.Plan, error) {
 	p := &planner{Cluster: c, Request: r, future: &future{Objects: c.API, state: c.State, planned: map[api.Key]api.Object{}}}
 	p.plan.NamespaceUID = c.History.Namespace
 	p.ops = &transfers.Client{Objects: p.future, Nodes: c.Nodes, Namespace: r.Namespace, Report: warnings{&p.plan}, ValidateOnly: true}

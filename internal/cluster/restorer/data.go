@@ -96,7 +96,7 @@ func (a *attempt) hasDeletedClaim(step restorerecord.Step) bool {
 // cancel gives up the unfinished transfers. It awaits an undelete that is exchanging the claims, which would otherwise leave none.
 func (a *attempt) cancel(ctx context.Context) error {
 	awaited := ""
-	for _, step := range a.Plan.Steps {
+	for i, step := range a.Plan.Steps {
 		v := a.volume(step.Target.Volume.Name)
 		if v == nil {
 			continue
@@ -104,7 +104,10 @@ func (a *attempt) cancel(ctx context.Context) error {
 		t := claims.TransferOf(v)
 		mayDeleteClaim := t.State == claims.Replacing && t.Problem == ""
 		switch {
-		case t.PartOf != a.ID || !t.Active():
+		case t.PartOf != a.ID:
+		case !t.Active():
+			_, err := transfers.Ref{Volume: v.Name, ID: t.ID}.Outcome(t)
+			a.Plan.Steps[i].Done = err == nil
 		case mayDeleteClaim || a.hasDeletedClaim(step):
 			awaited = step.Claim
 		default:

@@ -184,6 +184,7 @@ func (o Object) Reverted(present api.Object) api.Object {
 		}
 	case *appsv1.Deployment, *appsv1.StatefulSet, *appsv1.DaemonSet, *batchv1.CronJob:
 		*TemplateOf(next) = *TemplateOf(saved.(api.Object))
+		keepNode(&TemplateOf(next).Spec, TemplateOf(present).Spec)
 	}
 	if equality.Semantic.DeepEqual(next, present) {
 		return nil

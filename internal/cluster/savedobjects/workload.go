@@ -73,3 +73,15 @@ func Reads(workload api.Object, config api.Key) bool {
 		return s.Resource == config.Resource && s.Name == config.Name
 	})
 }
+
+// keepNode lets a saved template that names a node name the present node. The workload has moved with its claims, which stay there.
+func keepNode(saved *corev1.PodSpec, present corev1.PodSpec) {
+	if saved.NodeSelector[corev1.LabelHostname] == "" {
+		return
+	}
+	if node := present.NodeSelector[corev1.LabelHostname]; node != "" {
+		saved.NodeSelector[corev1.LabelHostname] = node
+	} else {
+		delete(saved.NodeSelector, corev1.LabelHostname)
+	}
+}
