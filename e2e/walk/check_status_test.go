@@ -270,6 +270,8 @@ func (r *recovery) follow(p *wherryv1.Problem, obstacle error) bool {
 		return false
 	case strings.Contains(p.GetRemedy().GetCommand(), claims.Acknowledged): // the failure is over, so the command does not count
 		return r.tolerate(p, age, stuckLimit) && r.runRemedy(p)
+	case p.GetReason() == "SnapshotLost": // no pod waits for a snapshot, so its deletion does not count either
+		return r.tolerate(p, age, stuckLimit) && (wasFollowed || r.runRemedy(p))
 	case r.freesSpace(p.GetCause()):
 		r.followed[key] = time.Now()
 		return true
