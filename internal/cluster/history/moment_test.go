@@ -25,11 +25,6 @@ func TestPlanWarnsOfCopiesThatOnlyTheirTimesConnect(t *testing.T) {
 	checkPlans(t, []planCase{{"deleted a minute apart", past, namespaceTo(""), "data=v@n1 logs=l@n1", "data is 60s older than logs"}})
 }
 
-func TestPlanNamesClaimsWithoutBackup(t *testing.T) {
-	past := all(deployed("data"), backup())
-	checkPlans(t, []planCase{{"only the state", past, namespaceTo(points.LastBackup), refused, "no copy of claim data"}})
-}
-
 func TestRestoredTemplateStaysOnItsNode(t *testing.T) {
 	pinned := func(node string) event {
 		return edited("deployments.apps", "db", func(d *appsv1.Deployment) {
@@ -70,4 +65,10 @@ func TestCancelReportsTransferThatHasEndedMeanwhile(t *testing.T) {
 			b.Errorf("got %v, %v; want the claim to be restored", resp, err)
 		}
 	})
+}
+
+func TestClaimsOfRemovedNodeMeetAgain(t *testing.T) {
+	restored := edited(volumesResource, "l", func(v *corev1.PersistentVolume) { v.Spec.NodeAffinity = claims.OnHost("n2") })
+	past := all(bound("logs", "l"), backup("data", "logs"), removed("nodes", "n1"), restored, joined("n3", 90000))
+	checkPlans(t, []planCase{{"restored one by one", past, claimTo(points.LastBackup), "data=1@n2", ""}})
 }

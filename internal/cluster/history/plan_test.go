@@ -304,7 +304,7 @@ func TestPlanForNamespace(t *testing.T) {
 
 		{"one moment", all(saved, updated), last, "data=1@n1 replacing ~login ~db", ""},
 		{"only its data", all(saved, updated), dataOnly, "data=1@n1 replacing", ""},
-		{"no old version on new data", all(deployed("data"), backup(), updated), last, refused, "nothing that differs"},
+		{"no old version on new data", all(deployed("data"), backup(), updated), last, refused, "no copy of claim data"},
 		{"a paused workload", all(saved, updated, paused), last, refused, "rollout resume"},
 
 		{"a former namespace", all(lost, namespaceCreated, deployed("data")), missing, asks, "former namespace"},

@@ -256,7 +256,7 @@ func lacksVolume(err error) bool {
 
 // errNothingToDo returns the error for a request that would change nothing.
 func errNothingToDo(p *planner) error {
-	if names := slices.Sorted(maps.Keys(p.History.Claims)); p.hasMoment() && p.forNamespace() && len(names) > 0 {
+	if names := p.unrestored(); p.hasMoment() && p.forNamespace() && len(names) > 0 {
 		return transfers.Refuse(transfers.NoData, "the point has no copy of claim %s, and no object to return: `%s` lists the other points",
 			strings.Join(names, " or "), historyCommand(p))
 	}

@@ -71,7 +71,7 @@ func planBackup(ctx context.Context, p *planner, step *restorerecord.Step) error
 	if step.Claim != c.Claim { // the second claim does not belong to the application, which may delete its claims by their labels
 		want.ObjectMeta = metav1.ObjectMeta{Name: step.Claim}
 	}
-	preferred := c.Node
+	preferred := successorOf(ctx, p, c)
 	for _, earlier := range p.plan.Steps { // pods that no template describes may need the claims of one node together
 		if earlier.Copy.Node == c.Node {
 			preferred = earlier.Target.Node
@@ -82,6 +82,21 @@ func planBackup(ctx context.Context, p *planner, step *restorerecord.Step) error
 	}
 	step.Request = claims.Transfer{Kind: claims.Restore, Series: found.Series.Name, Snapshot: c.ID}
 	return step.Target.Fit(c.Bytes)
+}
+
+// successorOf returns the node of a backup or, if that was removed, the node to which another claim of the backup's point has gone
+// from there. A Compose project needs all its claims on one node, also if they are restored one by one.
+func successorOf(ctx context.Context, p *planner, c points.Copy) string {
+	if removed, err := p.ops.Lost(ctx, c.Node); err != nil || !removed {
+		return c.Node
+	}
+	point, _ := points.History{Points: p.History.Points}.Named(c.ID) // an unrecorded backup is in no point
+	for _, other := range point.Copies {
+		if _, pv, err := p.ops.Local(ctx, other.Claim); err == nil && other.Node == c.Node && claims.Home(pv) != c.Node {
+			return claims.Home(pv)
+		}
+	}
+	return c.Node
 }
 
 // planSnapshot completes the step for a snapshot.
