@@ -36,10 +36,10 @@ func TestRestoredTemplateStaysOnItsNode(t *testing.T) {
 	checkPlans(t, []planCase{{"moved since the backup", past, namespaceTo(points.LastBackup), "data=1@n2", ""}})
 }
 
-func TestChoicesOmitSnapshotsThatAreRefused(t *testing.T) {
-	runWithData(t, "only its node knows the snapshot", func(b *bed) {
-		b.live(backup("data"), copied("v", "n1", points.Snapshot, ""))
-		_, err := b.server.plan(b.Context(), b.user, claimTo(""))
+func TestChoicesOmitPointsThatAreRefused(t *testing.T) {
+	runWithData(t, "a forgotten snapshot, and only objects", func(b *bed) {
+		b.live(backup("data"), backup(), copied("v", "n1", points.Snapshot, ""))
+		_, err := b.server.plan(b.Context(), b.user, namespaceTo(""))
 		question, asked := errors.AsType[*points.Ambiguity](err)
 		if !asked || len(question.Choices) != 1 || question.Choices[0].Copies[0].Form != points.Backup {
 			b.Errorf("got %#v, want the backup as the only choice", err)

@@ -98,7 +98,8 @@ func Make(ctx context.Context, c Cluster, r Request) (restorerecord.Plan, error)
 	}
 	var choices []points.Point
 	for _, point := range question.Choices {
-		if len(choices) < MaxChoices && !refusesSnapshots(ctx, c, r, point) {
+		hasData := len(point.Copies) > 0 // objects alone mostly have nothing that may return
+		if hasData && len(choices) < MaxChoices && !refusesSnapshots(ctx, c, r, point) {
 			choices = append(choices, point)
 		}
 	}
@@ -113,7 +114,7 @@ const MaxChoices = 10
 
 // refusesSnapshots reports whether a point has snapshots that cannot return, for example because their claim has moved.
 func refusesSnapshots(ctx context.Context, c Cluster, r Request, point points.Point) bool {
-	if len(point.Copies) == 0 || point.Copies[0].Form != points.Snapshot {
+	if point.Copies[0].Form != points.Snapshot {
 		return false
 	}
 	r.Point = point.ID()
