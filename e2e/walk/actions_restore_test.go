@@ -94,7 +94,7 @@ func firstBackup(c *cluster, a *app) (id string, version int) {
 	return found.name, found.rows[len(found.rows)-1].Version
 }
 
-func hasBackupOfOtherVersion(c *cluster, a *app) bool {
+func hasOldVersion(c *cluster, a *app) bool {
 	id, version := firstBackup(c, a)
 	last, _, _ := a.writers[0].state()
 	return id != "" && version != last.Version

@@ -36,7 +36,7 @@ var actions = []action{
 	{name: "restore-claim", run: restoreClaim, needs: "backup", ready: hasBackups, harmless: true},
 	{name: "restore-workload", run: restoreWorkload, needs: "backup", ready: hasBackups},
 	{name: "restore-namespace", run: restoreNamespace, needs: "backup", ready: hasBackups},
-	{name: "restore-version", run: restoreVersion, applies: hasPodWithTwoClaims, needs: "update-with-backup", ready: hasBackupOfOtherVersion},
+	{name: "restore-version", run: restoreVersion, applies: hasPodWithTwoClaims, needs: "update-with-backup", ready: hasOldVersion},
 	{name: "restore-as", run: restoreAside, needs: "backup", ready: hasBackups},
 	{name: "undo-restore", run: undoRestore, needs: "backup", ready: hasBackups},
 	{name: "cancel-restore", run: cancelRestore, needs: "backup", ready: hasBackups},

@@ -67,7 +67,7 @@ func TestCancelReportsTransferThatHasEndedMeanwhile(t *testing.T) {
 	})
 }
 
-func TestClaimsOfRemovedNodeMeetAgain(t *testing.T) {
+func TestClaimsOfRemovedNodeStayTogether(t *testing.T) {
 	restored := edited(volumesResource, "l", func(v *corev1.PersistentVolume) { v.Spec.NodeAffinity = claims.OnHost("n2") })
 	past := all(bound("logs", "l"), backup("data", "logs"), removed("nodes", "n1"), restored, joined("n3", 90000))
 	checkPlans(t, []planCase{{"restored one by one", past, claimTo(points.LastBackup), "data=1@n2", ""}})
