@@ -103,7 +103,7 @@ async function main(archive, from, to) {
 
   await finish(volumes.snapshotVolume({ namespace, claim, snapshot: 'original' }))
   await verify(volumes, 'replaced', await importRandom(volumes, {}))
-  await finish(history.restore({ namespace, subject, point: 'original' }))
+  await finish(history.restoreApplication({ namespace, subject, point: 'original' }))
   await verify(volumes, 'from the snapshot', original)
 
   await finish(volumes.moveVolume({ namespace, claim, node: to }))
@@ -114,7 +114,7 @@ async function main(archive, from, to) {
   while (await exists(resources)) await setTimeout(200)
   const { points } = await call(history, 'listRestorePoints', { namespace, subject })
   const backup = points.find((point) => point.copies[0].form === 'DATA_COPY_FORM_BACKUP')
-  await finish(history.restore({ namespace, subject, point: backup.id }))
+  await finish(history.restoreApplication({ namespace, subject, point: backup.id }))
   await verify(volumes, 'from the backup', original)
 }
 
