@@ -56,7 +56,7 @@ func (p *podEvictor) evict(
 		return api.Value{}, err
 	}
 	for try := 0; ; try++ {
-		err := p.evictNow(ctx, u, k, t, d)
+		err := p.evictNow(ctx, u, k, t, *d.DeepCopy()) // an attempt pins the version of the pod in its preconditions
 		if !errors.Is(err, errPodChanged) {
 			if err != nil {
 				return api.Value{}, err

@@ -10,7 +10,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
 const appPod = `{metadata: {name: %s, labels: {app: %s}}, spec: {containers: [{name: a, image: a:1}]}}`
@@ -163,4 +167,27 @@ func TestEviction(t *testing.T) {
 			t.Errorf("two budgets: %v", err)
 		}
 	})
+}
+
+// A controller takes a conflict to mean that the pod with its UID is gone.
+func TestEvictionByUIDOutlastsAChangeOfThePod(t *testing.T) {
+	codec := api.NewCodec(kinds.Table(), 1<<20)
+	local := store.NewLocal(codec)
+	c := open(t, codec, local, apiserver.Config{})
+	c.must(c.create("pods", "demo", fmt.Sprintf(appPod, "pending", "web")))
+	obj, err := c.get("pods", "demo", "pending")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &interrupted{Store: local}
+	evictor := apiserver.New(apiserver.Config{Store: s, Codec: codec, Alloc: testcluster.Alloc()})
+	s.before = func() {
+		changed := obj.(*corev1.Pod).DeepCopy()
+		changed.Status.Message = "waiting for a volume"
+		c.must(c.update("pods", changed, "status"))
+	}
+	wants(t, evictor.As(admin).Evict(t.Context(), obj.(*corev1.Pod)), nil, "")
+	if !c.going("pending") {
+		t.Error("the pod was not evicted")
+	}
 }
