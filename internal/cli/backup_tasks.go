@@ -26,8 +26,8 @@ func (b *backups) now() *cobra.Command {
 	var anew bool
 	cmd := &cobra.Command{
 		Use: "now [CLAIM…]", Short: "Back up now", ValidArgsFunction: b.complete(claimsResource),
-		Long: "Back up the named claims, the claims of the namespace given by -n, or else all claims " +
-			"and the cluster's state. Claims that a pod uses together are always backed up together. " +
+		Long: "Back up the named claims, the claims of the namespace given by -n, or else all claims. " +
+			"Unless claims are named, the cluster's state follows. Claims that a pod uses together are always backed up together. " +
 			"The backup continues if the command is interrupted.",
 		RunE: b.connected(func(ctx context.Context, args []string) error {
 			return b.backUp(ctx, args, anew)
@@ -113,6 +113,10 @@ func (b *backups) runOnSelected(ctx context.Context, task wherryv1.BackupTask, a
 	if len(names) == 0 && !withState {
 		return errors.New("the claims were deleted, or are not backed up: " +
 			"`wherry backup list` shows their state")
+	}
+	// The state has a namespace's objects. If it followed only a minute later, it might have the update that the user is about to make.
+	if task == taskBackup && len(args) == 0 {
+		withState = true
 	}
 	err = b.runTask(ctx, task, names...)
 	if !withState || ctx.Err() != nil {

@@ -113,7 +113,7 @@ func TestBackupTasks(t *testing.T) {
 			name: "everything, and the state although a claim fails", action: now(false),
 			requests: "backup data_2 fresh_1 broken; backup cluster", failure: "broken: no space",
 		},
-		{name: "a namespace", namespace: "shop", action: now(false), requests: "backup data_2 fresh_1"},
+		{name: "a namespace, with its objects", namespace: "shop", action: now(false), requests: "backup data_2 fresh_1; backup cluster"},
 		{name: "an empty namespace", namespace: "other", action: now(false), failure: "has no claim with"},
 		{name: "a claim that has opted out", action: now(false, "cache"), requests: "backup cache_1"},
 		{name: "only the state", action: now(false, "cluster"), requests: "backup cluster"},
