@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 
@@ -113,6 +114,20 @@ func (w *shopCluster) stalled() restoreCall {
 	return call
 }
 
+// runUntil allows the leader one write at a time, until the restore has entered a phase.
+func (w *shopCluster) runUntil(phase restorerecord.Phase) {
+	for range 100 {
+		w.resign()
+		w.writesLeft.Store(1)
+		w.lead()
+		w.run(5 * time.Second)
+		if must(restorerecord.Load(w.store.Mem().Snapshot(), "shop")).Restores[0].Phase == phase {
+			return
+		}
+	}
+	w.t.Fatalf("the restore has not reached the phase %s", phase)
+}
+
 func TestRestoreStops(t *testing.T) {
 	run := func(name string, test func(*shopCluster)) { withShop(t, name, rollback.Deployments, test) }
 	run("one of two claims fails", func(w *shopCluster) {
@@ -141,6 +156,23 @@ func TestRestoreStops(t *testing.T) {
 		w.damaged = "b"
 		w.restore("").ends(w.run, "a pack is damaged")
 		w.wantNoObjects()
+	})
+	run("the restore of a lost namespace is repeated", func(w *shopCluster) {
+		w.loseNamespace()
+		w.damaged = "b"
+		w.restore(points.LastBackup).ends(w.run, "a pack is damaged")
+		w.damaged = ""
+		w.restore(points.LastBackup).ends(w.run, "")
+		w.wantRunning("1")
+	})
+	run("a tool applies the newer template again", func(w *shopCluster) {
+		call := w.stalled()
+		w.runUntil(restorerecord.Switching)
+		change(w.cluster, w.resource, "shop", "app", func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].Image = "2" })
+		w.replaceLeader()
+		call.ends(w.run, "was changed again")
+		w.run(time.Minute)
+		w.wantRunning()
 	})
 	run("it is cancelled", func(w *shopCluster) {
 		call := w.stalled()

@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
 )
 
 func restoreOf(phase Phase, claims ...string) *Restore {
@@ -118,6 +119,25 @@ func TestExpire(t *testing.T) {
 		deletions := log.Expire(st.Mem().Snapshot(), first.Since.Add(tt.age))
 		if stays := slices.Contains(log.Restores, first); stays != tt.stays || stays != (len(deletions) == 0) {
 			t.Errorf("%s: the restore stays: %v, with the deletions %v; want %v", tt.name, stays, deletions, tt.stays)
+		}
+	}
+}
+
+// TestRepeatedRestoreIsOnePoint repeats a restore that has returned claim a, and has failed for claim b.
+func TestRepeatedRestoreIsOnePoint(t *testing.T) {
+	first := restoreOf(Failed, "a", "b")
+	first.Mixed = true
+	first.Plan.Steps[0] = Step{Claim: "a", Done: true, Replaced: "original a", Copy: points.Copy{Time: time.Unix(1, 0)}}
+	second := restoreOf(Preparing, "a", "b")
+	log := Log{Restores: []*Restore{first}}
+	if err := log.Add(second); err != nil {
+		t.Fatal(err)
+	}
+	second.Plan.Steps[0].Replaced = "a from the backup"
+	second.Plan.Steps[1].Replaced = "original b"
+	for stamp, want := range map[string]string{"original a": first.ID, "original b": first.ID, "a from the backup": second.ID, "c": ""} {
+		if got := log.Place(points.Copy{Stamp: stamp}).Batch; got != want {
+			t.Errorf("%s is in the point %q, want %q", stamp, got, want)
 		}
 	}
 }
