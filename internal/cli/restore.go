@@ -226,7 +226,7 @@ func (r *restoring) carryOut(ctx context.Context, request *wherryv1.RestoreAppli
 		stream, err := r.client.RestoreApplication(ctx, request)
 		return receiveAll(stream, err, func(resp *wherryv1.RestoreApplicationResponse) error {
 			f.show(resp.GetProgress(), true)
-			if resp.GetTotalBytes() > 0 {
+			if resp.GetTotalBytes() >= 1e6 { // the unit is MB
 				f.report.Show(rate.describe(resp.GetRestoredBytes(), resp.GetTotalBytes(), time.Now()))
 			}
 			return nil

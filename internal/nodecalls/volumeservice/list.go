@@ -119,6 +119,9 @@ func claimVolume(claim *corev1.PersistentVolumeClaim, pvs []*corev1.PersistentVo
 	if from := claims.MovingFrom(pv); from != "" {
 		out.Summary = "moving from " + from
 	}
+	if t := claims.TransferOf(pv); t.PartOf != "" && t.State == claims.Failed {
+		out.Summary += "; its last restore was not completed"
+	}
 	if r, replicated := claims.ReplicationOf(pv); replicated {
 		out.Nodes = r.Nodes()
 		out.Summary += "; " + replicaStatus(claim, pv, r)

@@ -18,6 +18,8 @@ func TestVolumeList(t *testing.T) {
 		pv.Spec.ClaimRef = &corev1.ObjectReference{Namespace: namespace, Name: "data"}
 		return pv
 	}
+	_, failed := boundClaim()
+	failed.Annotations[claims.TransferAnnotation] = `{"id":"a","kind":"Restore","state":"Failed","partOf":"b"}`
 	newClaims := answers{volumePath: importFor("default"), "persistentvolumes/other": importFor("other")}
 	for _, tt := range []struct {
 		name    string
@@ -27,6 +29,7 @@ func TestVolumeList(t *testing.T) {
 		{"unused", []answers{withData()}, "data [n1] 32Mi unused"},
 		{"used", []answers{withData(), inUse(true)}, "data [n1] 32Mi used by db-0"},
 		{"moving", []answers{withData(), during(claims.Move, "n2")}, "data [n2] 32Mi moving from n1"},
+		{"a failed restore", []answers{withData(), {volumePath: failed}}, "data [n1] 32Mi unused; its last restore was not completed"},
 		{"importing", []answers{withData(), during(claims.Import, "n1")}, "data [n1] 32Mi being imported"},
 		{"importing for a new claim", []answers{newClaims}, "data [n1] 32Mi being imported, as a new claim"},
 		{"the volume of another claim", []answers{withData(), forged()}, "data [] 32Mi its volume is lost"},
