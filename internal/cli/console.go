@@ -108,6 +108,7 @@ func (c *console) asker() func(ctx context.Context, question string) (string, er
 		}()
 		select {
 		case line := <-answer:
+			c.line.echoed()
 			return line, nil
 		case <-ctx.Done():
 			return "", context.Cause(ctx)

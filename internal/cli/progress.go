@@ -101,6 +101,13 @@ func (l *statusLine) begin(label string) *progress {
 	return p
 }
 
+// echoed notes that the terminal has ended the line of a question, by echoing the answer.
+func (l *statusLine) echoed() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.midLine = false
+}
+
 // transfer is progress for work that can take minutes. Without a terminal, it prints a line now and then.
 func (c *console) transfer(label string) *progress {
 	p := c.progress(label)

@@ -43,7 +43,7 @@ func (r *restoring) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&r.to, "to", "", `a point of "wherry history"; last-backup, before-update or before-restore; a VolumeSnapshot; a volume; `+
 		`or a time, such as 2030-01-02, "2030-01-02 15:04" or 36h (ago)`)
-	f.StringVar(&r.as, "as", "", "give the claim's data to the claim with this name, and leave the application as it is")
+	f.StringVar(&r.as, "as", "", "give the claim's data to the claim with this name instead, which is created if it is missing")
 	f.StringVar(&r.node, "node", "", "node for new volumes; default: a node that suits the pods, if possible the former node")
 	f.BoolVar(&r.dataOnly, "data-only", false, "leave the objects as they are")
 	f.BoolVar(&r.dryRun, "dry-run", false, "only show the plan")
@@ -170,6 +170,7 @@ func (r *restoring) commandLine(namespace string, args []string) string {
 }
 
 func (r *restoring) plan(ctx context.Context, request *wherryv1.RestoreApplicationRequest) (plan *wherryv1.RestorePlan, err error) {
+	defer r.progress("planning the restore").Done()
 	request.ValidateOnly = true
 	stream, err := r.client.RestoreApplication(ctx, request)
 	err = receiveAll(stream, err, func(resp *wherryv1.RestoreApplicationResponse) error {

@@ -87,7 +87,8 @@ func outcome(r *restorerecord.Restore, namespace string) error {
 		return transfers.Refuse(transfers.Failed, "the restore has not been completed: %s", r.Problem)
 	case len(r.Fences()) > 0:
 		return transfers.Refuse(transfers.Failed, "the restore has failed halfway, so the pods stay stopped: %s. Restore this point or "+
-			"another; `wherry -n %s restore --cancel` starts the pods on the data as they are", r.Problem, namespace)
+			"another, or return to the start with --to before-restore; "+
+			"`wherry -n %s restore --cancel` starts the pods on the data as they are", r.Problem, namespace)
 	case slices.ContainsFunc(r.Plan.Steps, func(step restorerecord.Step) bool { return !step.Done }):
 		return transfers.Refuse(transfers.Failed, "the restore has failed, and each claim keeps its present data: %s", r.Problem)
 	default:

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -292,6 +293,7 @@ func TestPlanForNamespace(t *testing.T) {
 			"+shop", "restore pvc/data`"},
 		{"a retained volume on other storage", all(onNFS, backup(), released), missing, "+data=v", ""},
 		{"data of another version", all(deployed("data"), updated, backup("data"), trashed("v"), namespaceLost), missing, asks, "db=db:1"},
+		{"a Job of another version", all(trashed("v"), migrating), missing, "data=v@n1", "job/migrate is of another version"},
 		{"revoked rights", all(granted, saved, removed(bindings, "jane")), last, "data=1@n1 replacing", "rolebinding/jane is left out"},
 
 		{"nothing is missing", all(saved, updated), missing, asks, "nothing is missing"},
@@ -343,4 +345,16 @@ func TestPlanForReplicatedDatabase(t *testing.T) {
 		{"the database exists", all(saved, purged("a"), purged("b"), exists), missing, refused, "while CloudNativePG's Cluster pg exists"},
 		{"a replica has later data", all(saved, purged("a")), missing, refused, "claim b has the data of a replica"},
 	})
+}
+
+// migrating adds a Job that runs a newer image on the claim data.
+func migrating(b *bed) {
+	job := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "migrate"}}
+	source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}
+	job.Spec.Template.Spec = corev1.PodSpec{
+		RestartPolicy: corev1.RestartPolicyNever,
+		Containers:    []corev1.Container{{Name: "db", Image: "db:2", VolumeMounts: []corev1.VolumeMount{{Name: "data", MountPath: "/d"}}}},
+		Volumes:       []corev1.Volume{{Name: "data", VolumeSource: source}},
+	}
+	b.create(job)
 }

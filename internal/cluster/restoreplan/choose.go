@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -30,7 +31,8 @@ func choose(ctx context.Context, p *planner) error {
 		return planUndo(ctx, p, w)
 	}
 	if errors.Is(err, points.ErrNoPoint) {
-		return errNoPoint(p, "no such restore point")
+		return fmt.Errorf("%w; --to also takes %s, %s, %s, a time such as 2030-01-02, and an age such as 36h",
+			errNoPoint(p, "no such restore point"), points.LastBackup, points.LastUpdate, points.LastRestore)
 	}
 	if err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
@@ -34,6 +35,7 @@ func checkMoment(ctx context.Context, p *planner) error {
 			continue
 		}
 		warnOfOtherData(p, workload)
+		warnOfWithheld(p, workload)
 		if err := checkVersion(p, workload); err != nil {
 			return err
 		}
@@ -90,6 +92,18 @@ func warnOfOtherData(p *planner, workload api.Object) {
 		if v.HostPath != nil && slices.ContainsFunc(spec.Containers, writes) {
 			p.ops.Warn("%s writes to %s on its host, which is in no restore point, and stays as it is", p.nameOf(workload), v.HostPath.Path)
 		}
+	}
+}
+
+// warnOfWithheld names a workload whose pods do not run its template, unless the restore sees to that.
+func warnOfWithheld(p *planner, workload api.Object) {
+	w, rollsBack := rollback.Of(workload)
+	if !rollsBack || !usesRestored(p, workload) || workload.GetUID() == "" {
+		return
+	}
+	returns := slices.ContainsFunc(p.plan.Returning(), func(ref restorerecord.Ref) bool { return ref.Key == w.Key() })
+	if record := rollback.RecordOf(w); record.Delay != nil && !returns {
+		p.ops.Warn("%s starts revision %s on these data, because its template is held back: `wherry status` says why", w, record.Current)
 	}
 }
 

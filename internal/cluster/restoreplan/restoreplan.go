@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	batchv1 "k8s.io/api/batch/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -184,8 +185,11 @@ func (p *planner) unrestored() []string {
 // workloads returns the workloads and the pods without a controller, as they are after the steps so far.
 func (p *planner) workloads() []api.Object {
 	var all []api.Object
-	for _, resource := range []string{"deployments.apps", "statefulsets.apps", "daemonsets.apps", "cronjobs.batch", "pods"} {
+	for _, resource := range []string{"deployments.apps", "statefulsets.apps", "daemonsets.apps", "cronjobs.batch", "jobs.batch", "pods"} {
 		for _, obj := range p.future.list(resource, p.Namespace) {
+			if job, isJob := obj.(*batchv1.Job); isJob && job.Status.CompletionTime != nil {
+				continue
+			}
 			if resource != "pods" || metav1.GetControllerOf(obj) == nil {
 				all = append(all, obj)
 			}

@@ -61,7 +61,7 @@ func (a *attempt) stopPods(ctx context.Context, next restorerecord.Phase) error 
 	}
 	awaited := ""
 	for _, pod := range pods {
-		if !slices.Contains(a.Pods, pod.UID) {
+		if !slices.Contains(a.Pods, pod.UID) || podstate.Done(pod) { // a finalizer may keep a pod that has ended
 			continue
 		}
 		// A node that is away would confirm nothing. When it returns, it replaces no data that a pod still uses.

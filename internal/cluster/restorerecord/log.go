@@ -180,7 +180,9 @@ func (r *Restore) succeed(former *Restore) {
 	for _, claim := range former.Fences() {
 		if !slices.Contains(r.Claims(), claim) {
 			r.Inherited = append(r.Inherited, claim)
-			r.Plan.Warnings = append(r.Plan.Warnings, "claim "+claim+" stays as an unfinished restore has left it")
+			if !r.undoes(former) {
+				r.Plan.Warnings = append(r.Plan.Warnings, "claim "+claim+" stays as an unfinished restore has left it")
+			}
 		}
 	}
 	if former.Mixed && !r.undoes(former) {

@@ -77,6 +77,12 @@ func (h History) Named(name string) (Point, error) {
 	matches := filter(h.Points, func(p Point) bool {
 		return p.ID() == name || slices.ContainsFunc(p.Copies, func(c Copy) bool { return c.isNamed(name) })
 	})
+	hasID := func(p Point) bool {
+		return p.ID() == name || slices.ContainsFunc(p.Copies, func(c Copy) bool { return c.ID == name })
+	}
+	if slices.ContainsFunc(matches, hasID) { // a tenant or a node may have given its data the same name
+		matches = filter(matches, hasID)
+	}
 	if len(matches) == 1 && len(matches[0].Copies) == 0 { // it has only objects
 		return matches[0], nil
 	}
@@ -176,6 +182,11 @@ func (h History) newestOf(all []Point) (Point, error) {
 // complete returns the points that have each present claim of which any of the points has a copy.
 func (h History) complete(all []Point) []Point {
 	complete := all
+	// The backups of the state go on after the claims were deleted.
+	withData := filter(all, func(p Point) bool { return len(p.Copies) > 0 })
+	if len(withData) > 0 && all[0].Time().Sub(withData[0].Time()) < preferConsistent {
+		complete = withData
+	}
 	for claim := range h.Claims {
 		has := func(p Point) bool {
 			_, found := p.Of(claim)

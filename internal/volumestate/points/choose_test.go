@@ -89,6 +89,7 @@ func TestLatest(t *testing.T) {
 func TestNamed(t *testing.T) {
 	backup := made(1, Backup)
 	other := made(1, Backup, otherClaim)
+	deleted := History{Points: []Point{{Objects: State{ID: "state", Time: hour(2)}}, {Copies: []Copy{backup}}}}
 	onBoth := historyOf(made(1, Trash), made(2, Trash, func(c *Copy) { c.Node = "n2" }))
 	for _, tt := range []struct {
 		name        string
@@ -98,11 +99,12 @@ func TestNamed(t *testing.T) {
 		{"an ID needs no trust", historyOf(made(1, Backup, unrecorded, laterNamespace)), "1", "1"},
 		{"a series is no name", historyOf(backup), "v", "nothing"},
 		{"a snapshot", historyOf(made(2, Snapshot, snapshotNamed("monday"))), "monday", "2"},
-		{"a snapshot with the name of a backup", historyOf(backup, made(2, Snapshot, snapshotNamed("1"))), "1", "asks"},
-		{"or of an alias", historyOf(backup, made(2, Snapshot, snapshotNamed(LastBackup))), LastBackup, "asks"},
+		{"a snapshot cannot take the ID of a backup", historyOf(backup, made(2, Snapshot, snapshotNamed("1"))), "1", "1"},
+		{"nor an alias", historyOf(backup, made(2, Snapshot, snapshotNamed(LastBackup))), LastBackup, "asks"},
 		{"a volume on two nodes", onBoth, "v", "asks"},
 		{"with its node", onBoth, "v@n1", "1"},
 		{"the last backup", historyOf(backup, made(2, Backup), made(3, Trash)), LastBackup, "2"},
+		{"of a claim that was deleted since", deleted, LastBackup, "1"},
 		{"a recorded backup", historyOf(backup, made(2, Backup, unrecorded)), LastBackup, "1"},
 		{"another namespace", historyOf(made(1, Backup, laterNamespace)), LastBackup, "asks"},
 		{"a consistent backup", historyOf(backup, made(25, Backup, inconsistent)), LastBackup, "1"},
