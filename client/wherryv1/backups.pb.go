@@ -254,7 +254,9 @@ type ListBackupsResponse struct {
 	// The location of the backups. Empty if backups are not configured.
 	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
 	// All series.
-	Series        []*BackupSeries `protobuf:"bytes,2,rep,name=series,proto3" json:"series,omitempty"`
+	Series []*BackupSeries `protobuf:"bytes,2,rep,name=series,proto3" json:"series,omitempty"`
+	// The paths of nodes to which pods write, and which are not backed up.
+	OmittedPaths  []*OmittedPath `protobuf:"bytes,3,rep,name=omitted_paths,json=omittedPaths,proto3" json:"omitted_paths,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -303,14 +305,76 @@ func (x *ListBackupsResponse) GetSeries() []*BackupSeries {
 	return nil
 }
 
-// BackupSeries is one restic repository: the backups of one volume, or of the state.
+func (x *ListBackupsResponse) GetOmittedPaths() []*OmittedPath {
+	if x != nil {
+		return x.OmittedPaths
+	}
+	return nil
+}
+
+// OmittedPath is a writable hostPath volume that no backup has.
+type OmittedPath struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The namespace of the pods.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// The path on their nodes.
+	Path          string `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OmittedPath) Reset() {
+	*x = OmittedPath{}
+	mi := &file_wherry_v1_backups_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OmittedPath) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OmittedPath) ProtoMessage() {}
+
+func (x *OmittedPath) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_backups_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OmittedPath.ProtoReflect.Descriptor instead.
+func (*OmittedPath) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_backups_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *OmittedPath) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *OmittedPath) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+// BackupSeries is one restic repository: the backups of one volume, of one directory, or of the state.
 type BackupSeries struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the repository below the address; "cluster" for the state.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The claim's namespace. Empty for the state.
+	// The namespace of the claim or the directory. Empty for the state.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The claim's name. Empty for the state.
+	// The claim's name. Empty for the state and for a directory.
 	Claim string `protobuf:"bytes,3,opt,name=claim,proto3" json:"claim,omitempty"`
 	// False if the claim was deleted, or has continued in another series.
 	Current bool `protobuf:"varint,4,opt,name=current,proto3" json:"current,omitempty"`
@@ -325,14 +389,16 @@ type BackupSeries struct {
 	// The oldest first.
 	Generations []*BackupGeneration `protobuf:"bytes,9,rep,name=generations,proto3" json:"generations,omitempty"`
 	// An annotation turns the claim's backups off.
-	OptedOut      bool `protobuf:"varint,10,opt,name=opted_out,json=optedOut,proto3" json:"opted_out,omitempty"`
+	OptedOut bool `protobuf:"varint,10,opt,name=opted_out,json=optedOut,proto3" json:"opted_out,omitempty"`
+	// A directory of a node, as NODE:PATH. Empty for the state and for a claim.
+	Directory     string `protobuf:"bytes,11,opt,name=directory,proto3" json:"directory,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BackupSeries) Reset() {
 	*x = BackupSeries{}
-	mi := &file_wherry_v1_backups_proto_msgTypes[4]
+	mi := &file_wherry_v1_backups_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -344,7 +410,7 @@ func (x *BackupSeries) String() string {
 func (*BackupSeries) ProtoMessage() {}
 
 func (x *BackupSeries) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_backups_proto_msgTypes[4]
+	mi := &file_wherry_v1_backups_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -357,7 +423,7 @@ func (x *BackupSeries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupSeries.ProtoReflect.Descriptor instead.
 func (*BackupSeries) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_backups_proto_rawDescGZIP(), []int{4}
+	return file_wherry_v1_backups_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *BackupSeries) GetName() string {
@@ -430,6 +496,13 @@ func (x *BackupSeries) GetOptedOut() bool {
 	return false
 }
 
+func (x *BackupSeries) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
 // BackupGeneration is one restic snapshot.
 type BackupGeneration struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -447,7 +520,7 @@ type BackupGeneration struct {
 
 func (x *BackupGeneration) Reset() {
 	*x = BackupGeneration{}
-	mi := &file_wherry_v1_backups_proto_msgTypes[5]
+	mi := &file_wherry_v1_backups_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -459,7 +532,7 @@ func (x *BackupGeneration) String() string {
 func (*BackupGeneration) ProtoMessage() {}
 
 func (x *BackupGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_backups_proto_msgTypes[5]
+	mi := &file_wherry_v1_backups_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -472,7 +545,7 @@ func (x *BackupGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupGeneration.ProtoReflect.Descriptor instead.
 func (*BackupGeneration) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_backups_proto_rawDescGZIP(), []int{5}
+	return file_wherry_v1_backups_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *BackupGeneration) GetId() string {
@@ -518,7 +591,7 @@ type RunBackupsRequest struct {
 
 func (x *RunBackupsRequest) Reset() {
 	*x = RunBackupsRequest{}
-	mi := &file_wherry_v1_backups_proto_msgTypes[6]
+	mi := &file_wherry_v1_backups_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -530,7 +603,7 @@ func (x *RunBackupsRequest) String() string {
 func (*RunBackupsRequest) ProtoMessage() {}
 
 func (x *RunBackupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_backups_proto_msgTypes[6]
+	mi := &file_wherry_v1_backups_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -543,7 +616,7 @@ func (x *RunBackupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupsRequest.ProtoReflect.Descriptor instead.
 func (*RunBackupsRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_backups_proto_rawDescGZIP(), []int{6}
+	return file_wherry_v1_backups_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RunBackupsRequest) GetTask() BackupTask {
@@ -584,7 +657,7 @@ type RunBackupsResponse struct {
 
 func (x *RunBackupsResponse) Reset() {
 	*x = RunBackupsResponse{}
-	mi := &file_wherry_v1_backups_proto_msgTypes[7]
+	mi := &file_wherry_v1_backups_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -596,7 +669,7 @@ func (x *RunBackupsResponse) String() string {
 func (*RunBackupsResponse) ProtoMessage() {}
 
 func (x *RunBackupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_backups_proto_msgTypes[7]
+	mi := &file_wherry_v1_backups_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -609,7 +682,7 @@ func (x *RunBackupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupsResponse.ProtoReflect.Descriptor instead.
 func (*RunBackupsResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_backups_proto_rawDescGZIP(), []int{7}
+	return file_wherry_v1_backups_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RunBackupsResponse) GetSubject() string {
@@ -655,10 +728,14 @@ const file_wherry_v1_backups_proto_rawDesc = "" +
 	"\x18ConfigureBackupsResponse\x12\x14\n" +
 	"\x05steps\x18\x01 \x03(\tR\x05steps\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x14\n" +
-	"\x12ListBackupsRequest\"`\n" +
+	"\x12ListBackupsRequest\"\x9d\x01\n" +
 	"\x13ListBackupsResponse\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12/\n" +
-	"\x06series\x18\x02 \x03(\v2\x17.wherry.v1.BackupSeriesR\x06series\"\xb8\x03\n" +
+	"\x06series\x18\x02 \x03(\v2\x17.wherry.v1.BackupSeriesR\x06series\x12;\n" +
+	"\romitted_paths\x18\x03 \x03(\v2\x16.wherry.v1.OmittedPathR\fomittedPaths\"?\n" +
+	"\vOmittedPath\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\"\xd6\x03\n" +
 	"\fBackupSeries\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x14\n" +
@@ -670,7 +747,8 @@ const file_wherry_v1_backups_proto_rawDesc = "" +
 	"\bproblems\x18\b \x03(\tR\bproblems\x12=\n" +
 	"\vgenerations\x18\t \x03(\v2\x1b.wherry.v1.BackupGenerationR\vgenerations\x12\x1b\n" +
 	"\topted_out\x18\n" +
-	" \x01(\bR\boptedOut\"\x9e\x01\n" +
+	" \x01(\bR\boptedOut\x12\x1c\n" +
+	"\tdirectory\x18\v \x01(\tR\tdirectory\"\x9e\x01\n" +
 	"\x10BackupGeneration\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12;\n" +
 	"\vcreate_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
@@ -716,38 +794,40 @@ func file_wherry_v1_backups_proto_rawDescGZIP() []byte {
 }
 
 var file_wherry_v1_backups_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wherry_v1_backups_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_wherry_v1_backups_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_wherry_v1_backups_proto_goTypes = []any{
 	(BackupTask)(0),                  // 0: wherry.v1.BackupTask
 	(*ConfigureBackupsRequest)(nil),  // 1: wherry.v1.ConfigureBackupsRequest
 	(*ConfigureBackupsResponse)(nil), // 2: wherry.v1.ConfigureBackupsResponse
 	(*ListBackupsRequest)(nil),       // 3: wherry.v1.ListBackupsRequest
 	(*ListBackupsResponse)(nil),      // 4: wherry.v1.ListBackupsResponse
-	(*BackupSeries)(nil),             // 5: wherry.v1.BackupSeries
-	(*BackupGeneration)(nil),         // 6: wherry.v1.BackupGeneration
-	(*RunBackupsRequest)(nil),        // 7: wherry.v1.RunBackupsRequest
-	(*RunBackupsResponse)(nil),       // 8: wherry.v1.RunBackupsResponse
-	(*timestamppb.Timestamp)(nil),    // 9: google.protobuf.Timestamp
+	(*OmittedPath)(nil),              // 5: wherry.v1.OmittedPath
+	(*BackupSeries)(nil),             // 6: wherry.v1.BackupSeries
+	(*BackupGeneration)(nil),         // 7: wherry.v1.BackupGeneration
+	(*RunBackupsRequest)(nil),        // 8: wherry.v1.RunBackupsRequest
+	(*RunBackupsResponse)(nil),       // 9: wherry.v1.RunBackupsResponse
+	(*timestamppb.Timestamp)(nil),    // 10: google.protobuf.Timestamp
 }
 var file_wherry_v1_backups_proto_depIdxs = []int32{
-	5,  // 0: wherry.v1.ListBackupsResponse.series:type_name -> wherry.v1.BackupSeries
-	9,  // 1: wherry.v1.BackupSeries.next_backup_time:type_name -> google.protobuf.Timestamp
-	9,  // 2: wherry.v1.BackupSeries.last_backup_time:type_name -> google.protobuf.Timestamp
-	9,  // 3: wherry.v1.BackupSeries.last_drill_time:type_name -> google.protobuf.Timestamp
-	6,  // 4: wherry.v1.BackupSeries.generations:type_name -> wherry.v1.BackupGeneration
-	9,  // 5: wherry.v1.BackupGeneration.create_time:type_name -> google.protobuf.Timestamp
-	0,  // 6: wherry.v1.RunBackupsRequest.task:type_name -> wherry.v1.BackupTask
-	1,  // 7: wherry.v1.Backups.ConfigureBackups:input_type -> wherry.v1.ConfigureBackupsRequest
-	3,  // 8: wherry.v1.Backups.ListBackups:input_type -> wherry.v1.ListBackupsRequest
-	7,  // 9: wherry.v1.Backups.RunBackups:input_type -> wherry.v1.RunBackupsRequest
-	2,  // 10: wherry.v1.Backups.ConfigureBackups:output_type -> wherry.v1.ConfigureBackupsResponse
-	4,  // 11: wherry.v1.Backups.ListBackups:output_type -> wherry.v1.ListBackupsResponse
-	8,  // 12: wherry.v1.Backups.RunBackups:output_type -> wherry.v1.RunBackupsResponse
-	10, // [10:13] is the sub-list for method output_type
-	7,  // [7:10] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	6,  // 0: wherry.v1.ListBackupsResponse.series:type_name -> wherry.v1.BackupSeries
+	5,  // 1: wherry.v1.ListBackupsResponse.omitted_paths:type_name -> wherry.v1.OmittedPath
+	10, // 2: wherry.v1.BackupSeries.next_backup_time:type_name -> google.protobuf.Timestamp
+	10, // 3: wherry.v1.BackupSeries.last_backup_time:type_name -> google.protobuf.Timestamp
+	10, // 4: wherry.v1.BackupSeries.last_drill_time:type_name -> google.protobuf.Timestamp
+	7,  // 5: wherry.v1.BackupSeries.generations:type_name -> wherry.v1.BackupGeneration
+	10, // 6: wherry.v1.BackupGeneration.create_time:type_name -> google.protobuf.Timestamp
+	0,  // 7: wherry.v1.RunBackupsRequest.task:type_name -> wherry.v1.BackupTask
+	1,  // 8: wherry.v1.Backups.ConfigureBackups:input_type -> wherry.v1.ConfigureBackupsRequest
+	3,  // 9: wherry.v1.Backups.ListBackups:input_type -> wherry.v1.ListBackupsRequest
+	8,  // 10: wherry.v1.Backups.RunBackups:input_type -> wherry.v1.RunBackupsRequest
+	2,  // 11: wherry.v1.Backups.ConfigureBackups:output_type -> wherry.v1.ConfigureBackupsResponse
+	4,  // 12: wherry.v1.Backups.ListBackups:output_type -> wherry.v1.ListBackupsResponse
+	9,  // 13: wherry.v1.Backups.RunBackups:output_type -> wherry.v1.RunBackupsResponse
+	11, // [11:14] is the sub-list for method output_type
+	8,  // [8:11] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_backups_proto_init() }
@@ -761,7 +841,7 @@ func file_wherry_v1_backups_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_backups_proto_rawDesc), len(file_wherry_v1_backups_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

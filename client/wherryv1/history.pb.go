@@ -220,12 +220,13 @@ func (x *ListRestorePointsRequest) GetAwaitNodes() bool {
 	return false
 }
 
-// HistorySubject is a claim or a workload.
+// HistorySubject is a claim, a directory or a workload.
 type HistorySubject struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Required. PersistentVolumeClaim, Deployment, StatefulSet, DaemonSet, CronJob, Job or Pod.
+	// Required. PersistentVolumeClaim, Directory, Deployment, StatefulSet, DaemonSet, CronJob, Job or Pod.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// Required. The object's name. A claim may have been deleted; a workload must exist.
+	// For a directory, PATH or NODE:PATH.
 	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -282,8 +283,10 @@ type ListRestorePointsResponse struct {
 	Points []*RestorePoint `protobuf:"bytes,1,rep,name=points,proto3" json:"points,omitempty"`
 	// The places whose points may be missing, outdated or unavailable.
 	UnavailablePlaces []*UnavailablePlace `protobuf:"bytes,2,rep,name=unavailable_places,json=unavailablePlaces,proto3" json:"unavailable_places,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The paths of nodes to which the namespace's pods write, and which are not backed up.
+	OmittedPaths  []*OmittedPath `protobuf:"bytes,3,rep,name=omitted_paths,json=omittedPaths,proto3" json:"omitted_paths,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListRestorePointsResponse) Reset() {
@@ -326,6 +329,13 @@ func (x *ListRestorePointsResponse) GetPoints() []*RestorePoint {
 func (x *ListRestorePointsResponse) GetUnavailablePlaces() []*UnavailablePlace {
 	if x != nil {
 		return x.UnavailablePlaces
+	}
+	return nil
+}
+
+func (x *ListRestorePointsResponse) GetOmittedPaths() []*OmittedPath {
+	if x != nil {
+		return x.OmittedPaths
 	}
 	return nil
 }
@@ -487,13 +497,14 @@ type DataCopy struct {
 	// Types that are valid to be assigned to Data:
 	//
 	//	*DataCopy_Claim
+	//	*DataCopy_Directory
 	Data isDataCopy_Data `protobuf_oneof:"data"`
 	// How the copy is stored.
 	Form DataCopyForm `protobuf:"varint,3,opt,name=form,proto3,enum=wherry.v1.DataCopyForm" json:"form,omitempty"`
 	// The node that has the copy. Empty for a backup.
 	Node string `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
 	// The name of the volume, of the VolumeSnapshot, or of the backup's series. Empty for a
-	// snapshot that only its node knows.
+	// snapshot that only its node knows. For a replaced directory, its present path.
 	Source string `protobuf:"bytes,5,opt,name=source,proto3" json:"source,omitempty"`
 	// The moment that the copy shows.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
@@ -558,6 +569,15 @@ func (x *DataCopy) GetClaim() string {
 	if x != nil {
 		if x, ok := x.Data.(*DataCopy_Claim); ok {
 			return x.Claim
+		}
+	}
+	return ""
+}
+
+func (x *DataCopy) GetDirectory() string {
+	if x != nil {
+		if x, ok := x.Data.(*DataCopy_Directory); ok {
+			return x.Directory
 		}
 	}
 	return ""
@@ -628,7 +648,14 @@ type DataCopy_Claim struct {
 	Claim string `protobuf:"bytes,2,opt,name=claim,proto3,oneof"`
 }
 
+type DataCopy_Directory struct {
+	// A directory of a node, as NODE:PATH.
+	Directory string `protobuf:"bytes,11,opt,name=directory,proto3,oneof"`
+}
+
 func (*DataCopy_Claim) isDataCopy_Data() {}
+
+func (*DataCopy_Directory) isDataCopy_Data() {}
 
 // The request of RestoreApplication.
 type RestoreApplicationRequest struct {
@@ -649,7 +676,8 @@ type RestoreApplicationRequest struct {
 	DataOnly bool `protobuf:"varint,5,opt,name=data_only,json=dataOnly,proto3" json:"data_only,omitempty"`
 	// The claim that gets the data instead of the subject, which must be a claim.
 	TargetClaim string `protobuf:"bytes,6,opt,name=target_claim,json=targetClaim,proto3" json:"target_claim,omitempty"`
-	// The node for new volumes. By default the cluster chooses it.
+	// The node for new volumes, and for the directories of a removed node.
+	// By default the cluster chooses it.
 	Node string `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
 	// If set, the restore is refused unless its plan has this etag.
 	Etag string `protobuf:"bytes,8,opt,name=etag,proto3" json:"etag,omitempty"`
@@ -658,7 +686,9 @@ type RestoreApplicationRequest struct {
 	// A call with the same ID follows the same restore. At most 128 bytes.
 	RequestId string `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Fail instead of beginning a restore, if none has the request_id.
-	FollowOnly    bool `protobuf:"varint,11,opt,name=follow_only,json=followOnly,proto3" json:"follow_only,omitempty"`
+	FollowOnly bool `protobuf:"varint,11,opt,name=follow_only,json=followOnly,proto3" json:"follow_only,omitempty"`
+	// The absolute path that gets the data instead of the subject, which must be a directory.
+	TargetPath    string `protobuf:"bytes,12,opt,name=target_path,json=targetPath,proto3" json:"target_path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -781,6 +811,13 @@ func (x *RestoreApplicationRequest) GetFollowOnly() bool {
 	return false
 }
 
+func (x *RestoreApplicationRequest) GetTargetPath() string {
+	if x != nil {
+		return x.TargetPath
+	}
+	return ""
+}
+
 type isRestoreApplicationRequest_Moment interface {
 	isRestoreApplicationRequest_Moment()
 }
@@ -891,7 +928,9 @@ type RestorePlan struct {
 	// Where the result is not of one moment, and what is left out.
 	Warnings []string `protobuf:"bytes,7,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// An earlier call with the same arguments has begun this restore.
-	Running       bool `protobuf:"varint,8,opt,name=running,proto3" json:"running,omitempty"`
+	Running bool `protobuf:"varint,8,opt,name=running,proto3" json:"running,omitempty"`
+	// The directories that get data.
+	Directories   []*DirectoryRestore `protobuf:"bytes,9,rep,name=directories,proto3" json:"directories,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -982,6 +1021,86 @@ func (x *RestorePlan) GetRunning() bool {
 	return false
 }
 
+func (x *RestorePlan) GetDirectories() []*DirectoryRestore {
+	if x != nil {
+		return x.Directories
+	}
+	return nil
+}
+
+// DirectoryRestore is the part of a plan for one directory of a node.
+type DirectoryRestore struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The directory that gets the data.
+	Path string `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	// The data.
+	Copy *DataCopy `protobuf:"bytes,2,opt,name=copy,proto3" json:"copy,omitempty"`
+	// The directory's node.
+	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
+	// The directory has files, which become a point with the reason BEFORE_RESTORE.
+	ReplacesData  bool `protobuf:"varint,4,opt,name=replaces_data,json=replacesData,proto3" json:"replaces_data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DirectoryRestore) Reset() {
+	*x = DirectoryRestore{}
+	mi := &file_wherry_v1_history_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DirectoryRestore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DirectoryRestore) ProtoMessage() {}
+
+func (x *DirectoryRestore) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_history_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DirectoryRestore.ProtoReflect.Descriptor instead.
+func (*DirectoryRestore) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_history_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *DirectoryRestore) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *DirectoryRestore) GetCopy() *DataCopy {
+	if x != nil {
+		return x.Copy
+	}
+	return nil
+}
+
+func (x *DirectoryRestore) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *DirectoryRestore) GetReplacesData() bool {
+	if x != nil {
+		return x.ReplacesData
+	}
+	return false
+}
+
 // ClaimRestore is the part of a plan for one claim.
 type ClaimRestore struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -999,7 +1118,7 @@ type ClaimRestore struct {
 
 func (x *ClaimRestore) Reset() {
 	*x = ClaimRestore{}
-	mi := &file_wherry_v1_history_proto_msgTypes[9]
+	mi := &file_wherry_v1_history_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1011,7 +1130,7 @@ func (x *ClaimRestore) String() string {
 func (*ClaimRestore) ProtoMessage() {}
 
 func (x *ClaimRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_history_proto_msgTypes[9]
+	mi := &file_wherry_v1_history_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1024,7 +1143,7 @@ func (x *ClaimRestore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimRestore.ProtoReflect.Descriptor instead.
 func (*ClaimRestore) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_history_proto_rawDescGZIP(), []int{9}
+	return file_wherry_v1_history_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ClaimRestore) GetClaim() string {
@@ -1070,7 +1189,7 @@ type CancelRestoreRequest struct {
 
 func (x *CancelRestoreRequest) Reset() {
 	*x = CancelRestoreRequest{}
-	mi := &file_wherry_v1_history_proto_msgTypes[10]
+	mi := &file_wherry_v1_history_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1082,7 +1201,7 @@ func (x *CancelRestoreRequest) String() string {
 func (*CancelRestoreRequest) ProtoMessage() {}
 
 func (x *CancelRestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_history_proto_msgTypes[10]
+	mi := &file_wherry_v1_history_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1095,7 +1214,7 @@ func (x *CancelRestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRestoreRequest.ProtoReflect.Descriptor instead.
 func (*CancelRestoreRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_history_proto_rawDescGZIP(), []int{10}
+	return file_wherry_v1_history_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CancelRestoreRequest) GetNamespace() string {
@@ -1122,9 +1241,9 @@ func (x *CancelRestoreRequest) GetValidateOnly() bool {
 // The response of CancelRestore.
 type CancelRestoreResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The claims that had got their data already.
+	// The claims that had got their data already, and such directories as NODE:PATH.
 	RestoredClaims []string `protobuf:"bytes,1,rep,name=restored_claims,json=restoredClaims,proto3" json:"restored_claims,omitempty"`
-	// The claims that had not.
+	// The claims and directories that had not.
 	UnrestoredClaims []string `protobuf:"bytes,2,rep,name=unrestored_claims,json=unrestoredClaims,proto3" json:"unrestored_claims,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -1132,7 +1251,7 @@ type CancelRestoreResponse struct {
 
 func (x *CancelRestoreResponse) Reset() {
 	*x = CancelRestoreResponse{}
-	mi := &file_wherry_v1_history_proto_msgTypes[11]
+	mi := &file_wherry_v1_history_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1144,7 +1263,7 @@ func (x *CancelRestoreResponse) String() string {
 func (*CancelRestoreResponse) ProtoMessage() {}
 
 func (x *CancelRestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_history_proto_msgTypes[11]
+	mi := &file_wherry_v1_history_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1157,7 +1276,7 @@ func (x *CancelRestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRestoreResponse.ProtoReflect.Descriptor instead.
 func (*CancelRestoreResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_history_proto_rawDescGZIP(), []int{11}
+	return file_wherry_v1_history_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CancelRestoreResponse) GetRestoredClaims() []string {
@@ -1178,7 +1297,7 @@ var File_wherry_v1_history_proto protoreflect.FileDescriptor
 
 const file_wherry_v1_history_proto_rawDesc = "" +
 	"\n" +
-	"\x17wherry/v1/history.proto\x12\twherry.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17wherry/v1/volumes.proto\"\x8e\x01\n" +
+	"\x17wherry/v1/history.proto\x12\twherry.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17wherry/v1/backups.proto\x1a\x17wherry/v1/volumes.proto\"\x8e\x01\n" +
 	"\x18ListRestorePointsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x123\n" +
 	"\asubject\x18\x02 \x01(\v2\x19.wherry.v1.HistorySubjectR\asubject\x12\x1f\n" +
@@ -1186,10 +1305,11 @@ const file_wherry_v1_history_proto_rawDesc = "" +
 	"awaitNodes\"8\n" +
 	"\x0eHistorySubject\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\x98\x01\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xd5\x01\n" +
 	"\x19ListRestorePointsResponse\x12/\n" +
 	"\x06points\x18\x01 \x03(\v2\x17.wherry.v1.RestorePointR\x06points\x12J\n" +
-	"\x12unavailable_places\x18\x02 \x03(\v2\x1b.wherry.v1.UnavailablePlaceR\x11unavailablePlaces\"@\n" +
+	"\x12unavailable_places\x18\x02 \x03(\v2\x1b.wherry.v1.UnavailablePlaceR\x11unavailablePlaces\x12;\n" +
+	"\romitted_paths\x18\x03 \x03(\v2\x16.wherry.v1.OmittedPathR\fomittedPaths\"@\n" +
 	"\x10UnavailablePlace\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\"\xa9\x02\n" +
@@ -1200,10 +1320,11 @@ const file_wherry_v1_history_proto_rawDesc = "" +
 	"\x06reason\x18\x03 \x01(\x0e2\x1d.wherry.v1.RestorePointReasonR\x06reason\x12+\n" +
 	"\x06copies\x18\x04 \x03(\v2\x13.wherry.v1.DataCopyR\x06copies\x12=\n" +
 	"\fobjects_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\vobjectsTime\x12)\n" +
-	"\x10former_namespace\x18\x06 \x01(\bR\x0fformerNamespace\"\xe8\x02\n" +
+	"\x10former_namespace\x18\x06 \x01(\bR\x0fformerNamespace\"\x88\x03\n" +
 	"\bDataCopy\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
-	"\x05claim\x18\x02 \x01(\tH\x00R\x05claim\x12+\n" +
+	"\x05claim\x18\x02 \x01(\tH\x00R\x05claim\x12\x1e\n" +
+	"\tdirectory\x18\v \x01(\tH\x00R\tdirectory\x12+\n" +
 	"\x04form\x18\x03 \x01(\x0e2\x17.wherry.v1.DataCopyFormR\x04form\x12\x12\n" +
 	"\x04node\x18\x04 \x01(\tR\x04node\x12\x16\n" +
 	"\x06source\x18\x05 \x01(\tR\x06source\x12;\n" +
@@ -1216,7 +1337,7 @@ const file_wherry_v1_history_proto_rawDesc = "" +
 	"\x06images\x18\t \x03(\tR\x06images\x12\"\n" +
 	"\finconsistent\x18\n" +
 	" \x01(\bR\finconsistentB\x06\n" +
-	"\x04data\"\x9c\x03\n" +
+	"\x04data\"\xbd\x03\n" +
 	"\x19RestoreApplicationRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x123\n" +
 	"\asubject\x18\x02 \x01(\v2\x19.wherry.v1.HistorySubjectR\asubject\x12\x16\n" +
@@ -1232,14 +1353,16 @@ const file_wherry_v1_history_proto_rawDesc = "" +
 	"request_id\x18\n" +
 	" \x01(\tR\trequestId\x12\x1f\n" +
 	"\vfollow_only\x18\v \x01(\bR\n" +
-	"followOnlyB\b\n" +
+	"followOnly\x12\x1f\n" +
+	"\vtarget_path\x18\f \x01(\tR\n" +
+	"targetPathB\b\n" +
 	"\x06moment\"\xc1\x01\n" +
 	"\x1aRestoreApplicationResponse\x12*\n" +
 	"\x04plan\x18\x01 \x01(\v2\x16.wherry.v1.RestorePlanR\x04plan\x12/\n" +
 	"\bprogress\x18\x02 \x01(\v2\x13.wherry.v1.ProgressR\bprogress\x12%\n" +
 	"\x0erestored_bytes\x18\x03 \x01(\x03R\rrestoredBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x04 \x01(\x03R\n" +
-	"totalBytes\"\xbc\x02\n" +
+	"totalBytes\"\xfb\x02\n" +
 	"\vRestorePlan\x12\x12\n" +
 	"\x04etag\x18\x01 \x01(\tR\x04etag\x12/\n" +
 	"\x06claims\x18\x02 \x03(\v2\x17.wherry.v1.ClaimRestoreR\x06claims\x12'\n" +
@@ -1248,7 +1371,13 @@ const file_wherry_v1_history_proto_rawDesc = "" +
 	"\fobjects_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\vobjectsTime\x12!\n" +
 	"\fstopped_pods\x18\x06 \x03(\tR\vstoppedPods\x12\x1a\n" +
 	"\bwarnings\x18\a \x03(\tR\bwarnings\x12\x18\n" +
-	"\arunning\x18\b \x01(\bR\arunning\"\x86\x01\n" +
+	"\arunning\x18\b \x01(\bR\arunning\x12=\n" +
+	"\vdirectories\x18\t \x03(\v2\x1b.wherry.v1.DirectoryRestoreR\vdirectories\"\x88\x01\n" +
+	"\x10DirectoryRestore\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12'\n" +
+	"\x04copy\x18\x02 \x01(\v2\x13.wherry.v1.DataCopyR\x04copy\x12\x12\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\x12#\n" +
+	"\rreplaces_data\x18\x04 \x01(\bR\freplacesData\"\x86\x01\n" +
 	"\fClaimRestore\x12\x14\n" +
 	"\x05claim\x18\x01 \x01(\tR\x05claim\x12'\n" +
 	"\x04copy\x18\x02 \x01(\v2\x13.wherry.v1.DataCopyR\x04copy\x12\x12\n" +
@@ -1295,7 +1424,7 @@ func file_wherry_v1_history_proto_rawDescGZIP() []byte {
 }
 
 var file_wherry_v1_history_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_wherry_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_wherry_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_wherry_v1_history_proto_goTypes = []any{
 	(RestorePointReason)(0),            // 0: wherry.v1.RestorePointReason
 	(DataCopyForm)(0),                  // 1: wherry.v1.DataCopyForm
@@ -1308,42 +1437,47 @@ var file_wherry_v1_history_proto_goTypes = []any{
 	(*RestoreApplicationRequest)(nil),  // 8: wherry.v1.RestoreApplicationRequest
 	(*RestoreApplicationResponse)(nil), // 9: wherry.v1.RestoreApplicationResponse
 	(*RestorePlan)(nil),                // 10: wherry.v1.RestorePlan
-	(*ClaimRestore)(nil),               // 11: wherry.v1.ClaimRestore
-	(*CancelRestoreRequest)(nil),       // 12: wherry.v1.CancelRestoreRequest
-	(*CancelRestoreResponse)(nil),      // 13: wherry.v1.CancelRestoreResponse
-	(*timestamppb.Timestamp)(nil),      // 14: google.protobuf.Timestamp
-	(*Progress)(nil),                   // 15: wherry.v1.Progress
+	(*DirectoryRestore)(nil),           // 11: wherry.v1.DirectoryRestore
+	(*ClaimRestore)(nil),               // 12: wherry.v1.ClaimRestore
+	(*CancelRestoreRequest)(nil),       // 13: wherry.v1.CancelRestoreRequest
+	(*CancelRestoreResponse)(nil),      // 14: wherry.v1.CancelRestoreResponse
+	(*OmittedPath)(nil),                // 15: wherry.v1.OmittedPath
+	(*timestamppb.Timestamp)(nil),      // 16: google.protobuf.Timestamp
+	(*Progress)(nil),                   // 17: wherry.v1.Progress
 }
 var file_wherry_v1_history_proto_depIdxs = []int32{
 	3,  // 0: wherry.v1.ListRestorePointsRequest.subject:type_name -> wherry.v1.HistorySubject
 	6,  // 1: wherry.v1.ListRestorePointsResponse.points:type_name -> wherry.v1.RestorePoint
 	5,  // 2: wherry.v1.ListRestorePointsResponse.unavailable_places:type_name -> wherry.v1.UnavailablePlace
-	14, // 3: wherry.v1.RestorePoint.create_time:type_name -> google.protobuf.Timestamp
-	0,  // 4: wherry.v1.RestorePoint.reason:type_name -> wherry.v1.RestorePointReason
-	7,  // 5: wherry.v1.RestorePoint.copies:type_name -> wherry.v1.DataCopy
-	14, // 6: wherry.v1.RestorePoint.objects_time:type_name -> google.protobuf.Timestamp
-	1,  // 7: wherry.v1.DataCopy.form:type_name -> wherry.v1.DataCopyForm
-	14, // 8: wherry.v1.DataCopy.create_time:type_name -> google.protobuf.Timestamp
-	14, // 9: wherry.v1.DataCopy.expire_time:type_name -> google.protobuf.Timestamp
-	3,  // 10: wherry.v1.RestoreApplicationRequest.subject:type_name -> wherry.v1.HistorySubject
-	14, // 11: wherry.v1.RestoreApplicationRequest.latest_time:type_name -> google.protobuf.Timestamp
-	10, // 12: wherry.v1.RestoreApplicationResponse.plan:type_name -> wherry.v1.RestorePlan
-	15, // 13: wherry.v1.RestoreApplicationResponse.progress:type_name -> wherry.v1.Progress
-	11, // 14: wherry.v1.RestorePlan.claims:type_name -> wherry.v1.ClaimRestore
-	14, // 15: wherry.v1.RestorePlan.objects_time:type_name -> google.protobuf.Timestamp
-	7,  // 16: wherry.v1.ClaimRestore.copy:type_name -> wherry.v1.DataCopy
-	3,  // 17: wherry.v1.CancelRestoreRequest.subject:type_name -> wherry.v1.HistorySubject
-	2,  // 18: wherry.v1.History.ListRestorePoints:input_type -> wherry.v1.ListRestorePointsRequest
-	8,  // 19: wherry.v1.History.RestoreApplication:input_type -> wherry.v1.RestoreApplicationRequest
-	12, // 20: wherry.v1.History.CancelRestore:input_type -> wherry.v1.CancelRestoreRequest
-	4,  // 21: wherry.v1.History.ListRestorePoints:output_type -> wherry.v1.ListRestorePointsResponse
-	9,  // 22: wherry.v1.History.RestoreApplication:output_type -> wherry.v1.RestoreApplicationResponse
-	13, // 23: wherry.v1.History.CancelRestore:output_type -> wherry.v1.CancelRestoreResponse
-	21, // [21:24] is the sub-list for method output_type
-	18, // [18:21] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	15, // 3: wherry.v1.ListRestorePointsResponse.omitted_paths:type_name -> wherry.v1.OmittedPath
+	16, // 4: wherry.v1.RestorePoint.create_time:type_name -> google.protobuf.Timestamp
+	0,  // 5: wherry.v1.RestorePoint.reason:type_name -> wherry.v1.RestorePointReason
+	7,  // 6: wherry.v1.RestorePoint.copies:type_name -> wherry.v1.DataCopy
+	16, // 7: wherry.v1.RestorePoint.objects_time:type_name -> google.protobuf.Timestamp
+	1,  // 8: wherry.v1.DataCopy.form:type_name -> wherry.v1.DataCopyForm
+	16, // 9: wherry.v1.DataCopy.create_time:type_name -> google.protobuf.Timestamp
+	16, // 10: wherry.v1.DataCopy.expire_time:type_name -> google.protobuf.Timestamp
+	3,  // 11: wherry.v1.RestoreApplicationRequest.subject:type_name -> wherry.v1.HistorySubject
+	16, // 12: wherry.v1.RestoreApplicationRequest.latest_time:type_name -> google.protobuf.Timestamp
+	10, // 13: wherry.v1.RestoreApplicationResponse.plan:type_name -> wherry.v1.RestorePlan
+	17, // 14: wherry.v1.RestoreApplicationResponse.progress:type_name -> wherry.v1.Progress
+	12, // 15: wherry.v1.RestorePlan.claims:type_name -> wherry.v1.ClaimRestore
+	16, // 16: wherry.v1.RestorePlan.objects_time:type_name -> google.protobuf.Timestamp
+	11, // 17: wherry.v1.RestorePlan.directories:type_name -> wherry.v1.DirectoryRestore
+	7,  // 18: wherry.v1.DirectoryRestore.copy:type_name -> wherry.v1.DataCopy
+	7,  // 19: wherry.v1.ClaimRestore.copy:type_name -> wherry.v1.DataCopy
+	3,  // 20: wherry.v1.CancelRestoreRequest.subject:type_name -> wherry.v1.HistorySubject
+	2,  // 21: wherry.v1.History.ListRestorePoints:input_type -> wherry.v1.ListRestorePointsRequest
+	8,  // 22: wherry.v1.History.RestoreApplication:input_type -> wherry.v1.RestoreApplicationRequest
+	13, // 23: wherry.v1.History.CancelRestore:input_type -> wherry.v1.CancelRestoreRequest
+	4,  // 24: wherry.v1.History.ListRestorePoints:output_type -> wherry.v1.ListRestorePointsResponse
+	9,  // 25: wherry.v1.History.RestoreApplication:output_type -> wherry.v1.RestoreApplicationResponse
+	14, // 26: wherry.v1.History.CancelRestore:output_type -> wherry.v1.CancelRestoreResponse
+	24, // [24:27] is the sub-list for method output_type
+	21, // [21:24] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_history_proto_init() }
@@ -1351,9 +1485,11 @@ func file_wherry_v1_history_proto_init() {
 	if File_wherry_v1_history_proto != nil {
 		return
 	}
+	file_wherry_v1_backups_proto_init()
 	file_wherry_v1_volumes_proto_init()
 	file_wherry_v1_history_proto_msgTypes[5].OneofWrappers = []any{
 		(*DataCopy_Claim)(nil),
+		(*DataCopy_Directory)(nil),
 	}
 	file_wherry_v1_history_proto_msgTypes[6].OneofWrappers = []any{
 		(*RestoreApplicationRequest_Point)(nil),
@@ -1365,7 +1501,7 @@ func file_wherry_v1_history_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_history_proto_rawDesc), len(file_wherry_v1_history_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   12,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

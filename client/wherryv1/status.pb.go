@@ -241,7 +241,11 @@ type GetStatusResponse struct {
 	// What the daily check of images has found, at most 500.
 	ImageUpdates []*ImageUpdate `protobuf:"bytes,12,rep,name=image_updates,json=imageUpdates,proto3" json:"image_updates,omitempty"`
 	// Facts about data that may be intended, and so are no problems, at most 500. They have no severity.
-	Notes         []*Problem `protobuf:"bytes,13,rep,name=notes,proto3" json:"notes,omitempty"`
+	Notes []*Problem `protobuf:"bytes,13,rep,name=notes,proto3" json:"notes,omitempty"`
+	// The number of directories that should be backed up, and have never been.
+	UnprotectedDirectoryCount int32 `protobuf:"varint,14,opt,name=unprotected_directory_count,json=unprotectedDirectoryCount,proto3" json:"unprotected_directory_count,omitempty"`
+	// The paths of nodes to which pods write, and which are not backed up; at most 500.
+	OmittedPaths  []*OmittedPath `protobuf:"bytes,15,rep,name=omitted_paths,json=omittedPaths,proto3" json:"omitted_paths,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -363,6 +367,20 @@ func (x *GetStatusResponse) GetImageUpdates() []*ImageUpdate {
 func (x *GetStatusResponse) GetNotes() []*Problem {
 	if x != nil {
 		return x.Notes
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetUnprotectedDirectoryCount() int32 {
+	if x != nil {
+		return x.UnprotectedDirectoryCount
+	}
+	return 0
+}
+
+func (x *GetStatusResponse) GetOmittedPaths() []*OmittedPath {
+	if x != nil {
+		return x.OmittedPaths
 	}
 	return nil
 }
@@ -1971,9 +1989,9 @@ var File_wherry_v1_status_proto protoreflect.FileDescriptor
 
 const file_wherry_v1_status_proto_rawDesc = "" +
 	"\n" +
-	"\x16wherry/v1/status.proto\x12\twherry.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"0\n" +
+	"\x16wherry/v1/status.proto\x12\twherry.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17wherry/v1/backups.proto\"0\n" +
 	"\x10GetStatusRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xf8\x04\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xf5\x05\n" +
 	"\x11GetStatusResponse\x12.\n" +
 	"\bproblems\x18\x01 \x03(\v2\x12.wherry.v1.ProblemR\bproblems\x12#\n" +
 	"\rproblem_count\x18\x02 \x01(\x05R\fproblemCount\x120\n" +
@@ -1991,7 +2009,9 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"namespaces\x126\n" +
 	"\x17unprotected_claim_count\x18\v \x01(\x05R\x15unprotectedClaimCount\x12;\n" +
 	"\rimage_updates\x18\f \x03(\v2\x16.wherry.v1.ImageUpdateR\fimageUpdates\x12(\n" +
-	"\x05notes\x18\r \x03(\v2\x12.wherry.v1.ProblemR\x05notes\"3\n" +
+	"\x05notes\x18\r \x03(\v2\x12.wherry.v1.ProblemR\x05notes\x12>\n" +
+	"\x1bunprotected_directory_count\x18\x0e \x01(\x05R\x19unprotectedDirectoryCount\x12;\n" +
+	"\romitted_paths\x18\x0f \x03(\v2\x16.wherry.v1.OmittedPathR\fomittedPaths\"3\n" +
 	"\x05Count\x12\x14\n" +
 	"\x05ready\x18\x01 \x01(\x05R\x05ready\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x05R\x05total\"\x8b\x01\n" +
@@ -2181,7 +2201,8 @@ var file_wherry_v1_status_proto_goTypes = []any{
 	(*CheckImagesResponse)(nil),   // 25: wherry.v1.CheckImagesResponse
 	(*ImageUpdate)(nil),           // 26: wherry.v1.ImageUpdate
 	(*timestamppb.Timestamp)(nil), // 27: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 28: google.protobuf.Duration
+	(*OmittedPath)(nil),           // 28: wherry.v1.OmittedPath
+	(*durationpb.Duration)(nil),   // 29: google.protobuf.Duration
 }
 var file_wherry_v1_status_proto_depIdxs = []int32{
 	8,  // 0: wherry.v1.GetStatusResponse.problems:type_name -> wherry.v1.Problem
@@ -2193,46 +2214,47 @@ var file_wherry_v1_status_proto_depIdxs = []int32{
 	6,  // 6: wherry.v1.GetStatusResponse.certificates:type_name -> wherry.v1.ServedCertificate
 	26, // 7: wherry.v1.GetStatusResponse.image_updates:type_name -> wherry.v1.ImageUpdate
 	8,  // 8: wherry.v1.GetStatusResponse.notes:type_name -> wherry.v1.Problem
-	7,  // 9: wherry.v1.ServedCertificate.source:type_name -> wherry.v1.Subject
-	27, // 10: wherry.v1.ServedCertificate.expire_time:type_name -> google.protobuf.Timestamp
-	7,  // 11: wherry.v1.Problem.object:type_name -> wherry.v1.Subject
-	0,  // 12: wherry.v1.Problem.severity:type_name -> wherry.v1.Severity
-	27, // 13: wherry.v1.Problem.start_time:type_name -> google.protobuf.Timestamp
-	9,  // 14: wherry.v1.Problem.remedy:type_name -> wherry.v1.Remedy
-	7,  // 15: wherry.v1.Problem.consequences:type_name -> wherry.v1.Subject
-	13, // 16: wherry.v1.Problem.log:type_name -> wherry.v1.ContainerLog
-	10, // 17: wherry.v1.Remedy.steps:type_name -> wherry.v1.RemedyStep
-	11, // 18: wherry.v1.RemedyStep.args:type_name -> wherry.v1.RemedyArgument
-	12, // 19: wherry.v1.RemedyArgument.parts:type_name -> wherry.v1.ArgumentPart
-	1,  // 20: wherry.v1.ArgumentPart.type:type_name -> wherry.v1.ArgumentPart.Type
-	16, // 21: wherry.v1.ExplainObjectResponse.chains:type_name -> wherry.v1.Chain
-	8,  // 22: wherry.v1.Chain.steps:type_name -> wherry.v1.Problem
-	7,  // 23: wherry.v1.GetUsageRequest.subject:type_name -> wherry.v1.Subject
-	19, // 24: wherry.v1.GetUsageResponse.histories:type_name -> wherry.v1.UsageHistory
-	20, // 25: wherry.v1.GetUsageResponse.claims:type_name -> wherry.v1.ClaimUsage
-	27, // 26: wherry.v1.UsageHistory.end_time:type_name -> google.protobuf.Timestamp
-	28, // 27: wherry.v1.UsageHistory.interval:type_name -> google.protobuf.Duration
-	27, // 28: wherry.v1.ClaimUsage.full_time:type_name -> google.protobuf.Timestamp
-	27, // 29: wherry.v1.ClaimUsage.last_backup_time:type_name -> google.protobuf.Timestamp
-	23, // 30: wherry.v1.TestAlertsResponse.results:type_name -> wherry.v1.AlertResult
-	26, // 31: wherry.v1.CheckImagesResponse.updates:type_name -> wherry.v1.ImageUpdate
-	7,  // 32: wherry.v1.ImageUpdate.workload:type_name -> wherry.v1.Subject
-	27, // 33: wherry.v1.ImageUpdate.check_time:type_name -> google.protobuf.Timestamp
-	2,  // 34: wherry.v1.Status.GetStatus:input_type -> wherry.v1.GetStatusRequest
-	14, // 35: wherry.v1.Status.ExplainObject:input_type -> wherry.v1.ExplainObjectRequest
-	17, // 36: wherry.v1.Status.GetUsage:input_type -> wherry.v1.GetUsageRequest
-	21, // 37: wherry.v1.Status.TestAlerts:input_type -> wherry.v1.TestAlertsRequest
-	24, // 38: wherry.v1.Status.CheckImages:input_type -> wherry.v1.CheckImagesRequest
-	3,  // 39: wherry.v1.Status.GetStatus:output_type -> wherry.v1.GetStatusResponse
-	15, // 40: wherry.v1.Status.ExplainObject:output_type -> wherry.v1.ExplainObjectResponse
-	18, // 41: wherry.v1.Status.GetUsage:output_type -> wherry.v1.GetUsageResponse
-	22, // 42: wherry.v1.Status.TestAlerts:output_type -> wherry.v1.TestAlertsResponse
-	25, // 43: wherry.v1.Status.CheckImages:output_type -> wherry.v1.CheckImagesResponse
-	39, // [39:44] is the sub-list for method output_type
-	34, // [34:39] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	28, // 9: wherry.v1.GetStatusResponse.omitted_paths:type_name -> wherry.v1.OmittedPath
+	7,  // 10: wherry.v1.ServedCertificate.source:type_name -> wherry.v1.Subject
+	27, // 11: wherry.v1.ServedCertificate.expire_time:type_name -> google.protobuf.Timestamp
+	7,  // 12: wherry.v1.Problem.object:type_name -> wherry.v1.Subject
+	0,  // 13: wherry.v1.Problem.severity:type_name -> wherry.v1.Severity
+	27, // 14: wherry.v1.Problem.start_time:type_name -> google.protobuf.Timestamp
+	9,  // 15: wherry.v1.Problem.remedy:type_name -> wherry.v1.Remedy
+	7,  // 16: wherry.v1.Problem.consequences:type_name -> wherry.v1.Subject
+	13, // 17: wherry.v1.Problem.log:type_name -> wherry.v1.ContainerLog
+	10, // 18: wherry.v1.Remedy.steps:type_name -> wherry.v1.RemedyStep
+	11, // 19: wherry.v1.RemedyStep.args:type_name -> wherry.v1.RemedyArgument
+	12, // 20: wherry.v1.RemedyArgument.parts:type_name -> wherry.v1.ArgumentPart
+	1,  // 21: wherry.v1.ArgumentPart.type:type_name -> wherry.v1.ArgumentPart.Type
+	16, // 22: wherry.v1.ExplainObjectResponse.chains:type_name -> wherry.v1.Chain
+	8,  // 23: wherry.v1.Chain.steps:type_name -> wherry.v1.Problem
+	7,  // 24: wherry.v1.GetUsageRequest.subject:type_name -> wherry.v1.Subject
+	19, // 25: wherry.v1.GetUsageResponse.histories:type_name -> wherry.v1.UsageHistory
+	20, // 26: wherry.v1.GetUsageResponse.claims:type_name -> wherry.v1.ClaimUsage
+	27, // 27: wherry.v1.UsageHistory.end_time:type_name -> google.protobuf.Timestamp
+	29, // 28: wherry.v1.UsageHistory.interval:type_name -> google.protobuf.Duration
+	27, // 29: wherry.v1.ClaimUsage.full_time:type_name -> google.protobuf.Timestamp
+	27, // 30: wherry.v1.ClaimUsage.last_backup_time:type_name -> google.protobuf.Timestamp
+	23, // 31: wherry.v1.TestAlertsResponse.results:type_name -> wherry.v1.AlertResult
+	26, // 32: wherry.v1.CheckImagesResponse.updates:type_name -> wherry.v1.ImageUpdate
+	7,  // 33: wherry.v1.ImageUpdate.workload:type_name -> wherry.v1.Subject
+	27, // 34: wherry.v1.ImageUpdate.check_time:type_name -> google.protobuf.Timestamp
+	2,  // 35: wherry.v1.Status.GetStatus:input_type -> wherry.v1.GetStatusRequest
+	14, // 36: wherry.v1.Status.ExplainObject:input_type -> wherry.v1.ExplainObjectRequest
+	17, // 37: wherry.v1.Status.GetUsage:input_type -> wherry.v1.GetUsageRequest
+	21, // 38: wherry.v1.Status.TestAlerts:input_type -> wherry.v1.TestAlertsRequest
+	24, // 39: wherry.v1.Status.CheckImages:input_type -> wherry.v1.CheckImagesRequest
+	3,  // 40: wherry.v1.Status.GetStatus:output_type -> wherry.v1.GetStatusResponse
+	15, // 41: wherry.v1.Status.ExplainObject:output_type -> wherry.v1.ExplainObjectResponse
+	18, // 42: wherry.v1.Status.GetUsage:output_type -> wherry.v1.GetUsageResponse
+	22, // 43: wherry.v1.Status.TestAlerts:output_type -> wherry.v1.TestAlertsResponse
+	25, // 44: wherry.v1.Status.CheckImages:output_type -> wherry.v1.CheckImagesResponse
+	40, // [40:45] is the sub-list for method output_type
+	35, // [35:40] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_status_proto_init() }
@@ -2240,6 +2262,7 @@ func file_wherry_v1_status_proto_init() {
 	if File_wherry_v1_status_proto != nil {
 		return
 	}
+	file_wherry_v1_backups_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

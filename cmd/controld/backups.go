@@ -22,7 +22,7 @@ func (d *controld) newBackupScheduler() *backupscheduler.Scheduler {
 	return &backupscheduler.Scheduler{
 		Cluster: d.member.Settings.ClusterID, Store: d.raft, Event: d.events.Recorder.Event, Log: d.log,
 		Transport: d.calls.Backups, LastHeartbeat: d.nodes.LastHeartbeat,
-		Writer: d.api.As(api.User{Name: "system:apiserver", Groups: []string{pki.MastersGroup}}),
+		Writer: d.api.As(backupUser()), Self: backupUser(), Rewound: cluster.Rewound,
 		Source: d.cluster.Source, Identify: d.users.Call, Connect: d.dial.Connect, Lineage: cluster.Lineage,
 		Drill: func(ctx context.Context, state io.Reader) (string, error) {
 			return membercmd.DrillInSubprocess(ctx, d.cfg, state)
@@ -50,8 +50,13 @@ func (d *controld) runRestores(ctx context.Context) error {
 		Store:      d.raft,
 		API:        d.api,
 		Repository: d.backups,
-		Self:       api.User{Name: "system:apiserver", Groups: []string{pki.MastersGroup}},
+		Self:       backupUser(),
 		Rewound:    cluster.Rewound,
 	}
 	return r.Controller().Run(ctx, d.raft, d.log)
+}
+
+// backupUser is the user as whom the control plane fences and recovers data.
+func backupUser() api.User {
+	return api.User{Name: "system:apiserver", Groups: []string{pki.MastersGroup}}
 }

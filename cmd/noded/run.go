@@ -33,6 +33,8 @@ import (
 	"github.com/wherry-project/wherry/internal/nodeapi/diagnostics"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/runtime/runc"
+	"github.com/wherry-project/wherry/internal/volumes/inplace"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // stderrPath names the file to which noded logs.
@@ -105,7 +107,13 @@ func run(ctx context.Context, c nodeconfig.Config) (err error) {
 		}
 		log.Info("noded started", "node", c.Name, "version", version, "data-dir", c.DataDir, "kubelet-dir", c.KubeletDir)
 	}
+	n.Service.Directories = &inplace.Directories{
+		RecordDir: filepath.Join(c.DataDir, "directories"),
+		Reserved:  []string{c.DataDir, c.VolumeDir, c.RunDir, c.LogDir, c.KubeletDir},
+		KeepFor:   claims.KeepDeleted,
+	}
 	jobs := &backupworker.Worker{
+		Directories: n.Service.Directories, Pause: parts.Runtime.PauseSandbox, Fenced: n.Fenced,
 		Node: c.Name, Local: parts.Local, Volumes: n.Storage.Data, Pods: n.Pods, Exec: n.Service.RunHook,
 		Background: func(pid int) error { return host.MoveToBackground(c.CgroupRoot, pid) }, Log: log,
 		CacheDir: filepath.Join(c.VolumeDir, ".backup-cache"), HooksDir: filepath.Join(c.RunDir, "hooks"),

@@ -4180,7 +4180,11 @@ type BackupJobVolume struct {
 	Password   string     `protobuf:"bytes,3,opt,name=password,proto3" json:"password,omitempty"`
 	KeyId      string     `protobuf:"bytes,4,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"`
 	// The backup to restore or drill.
-	Snapshot      string `protobuf:"bytes,5,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Snapshot string `protobuf:"bytes,5,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	// Set instead of volume.
+	Directory *BackupJobDirectory `protobuf:"bytes,6,opt,name=directory,proto3" json:"directory,omitempty"`
+	// The volumes of a backup that have the same number must be of one moment.
+	Group         int32 `protobuf:"varint,7,opt,name=group,proto3" json:"group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4250,6 +4254,261 @@ func (x *BackupJobVolume) GetSnapshot() string {
 	return ""
 }
 
+func (x *BackupJobVolume) GetDirectory() *BackupJobDirectory {
+	if x != nil {
+		return x.Directory
+	}
+	return nil
+}
+
+func (x *BackupJobVolume) GetGroup() int32 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+// BackupJobDirectory has the fields of job.Directory.
+type BackupJobDirectory struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Mount         string                 `protobuf:"bytes,3,opt,name=mount,proto3" json:"mount,omitempty"`
+	SizeBytes     int64                  `protobuf:"varint,4,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
+	Id            string                 `protobuf:"bytes,5,opt,name=id,proto3" json:"id,omitempty"`
+	Stamp         string                 `protobuf:"bytes,6,opt,name=stamp,proto3" json:"stamp,omitempty"`
+	Former        string                 `protobuf:"bytes,7,opt,name=former,proto3" json:"former,omitempty"`
+	Foreign       bool                   `protobuf:"varint,8,opt,name=foreign,proto3" json:"foreign,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupJobDirectory) Reset() {
+	*x = BackupJobDirectory{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupJobDirectory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupJobDirectory) ProtoMessage() {}
+
+func (x *BackupJobDirectory) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupJobDirectory.ProtoReflect.Descriptor instead.
+func (*BackupJobDirectory) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *BackupJobDirectory) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *BackupJobDirectory) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *BackupJobDirectory) GetMount() string {
+	if x != nil {
+		return x.Mount
+	}
+	return ""
+}
+
+func (x *BackupJobDirectory) GetSizeBytes() int64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *BackupJobDirectory) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *BackupJobDirectory) GetStamp() string {
+	if x != nil {
+		return x.Stamp
+	}
+	return ""
+}
+
+func (x *BackupJobDirectory) GetFormer() string {
+	if x != nil {
+		return x.Former
+	}
+	return ""
+}
+
+func (x *BackupJobDirectory) GetForeign() bool {
+	if x != nil {
+		return x.Foreign
+	}
+	return false
+}
+
+type InspectDirectoryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Path  string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	// The UIDs of the pods whose use of the directory is no obstacle.
+	StoppedPods []string `protobuf:"bytes,2,rep,name=stopped_pods,json=stoppedPods,proto3" json:"stopped_pods,omitempty"`
+	// Only arrived_bytes is wanted.
+	ProgressOnly  bool `protobuf:"varint,3,opt,name=progress_only,json=progressOnly,proto3" json:"progress_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectDirectoryRequest) Reset() {
+	*x = InspectDirectoryRequest{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[81]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectDirectoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectDirectoryRequest) ProtoMessage() {}
+
+func (x *InspectDirectoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[81]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectDirectoryRequest.ProtoReflect.Descriptor instead.
+func (*InspectDirectoryRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{81}
+}
+
+func (x *InspectDirectoryRequest) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *InspectDirectoryRequest) GetStoppedPods() []string {
+	if x != nil {
+		return x.StoppedPods
+	}
+	return nil
+}
+
+func (x *InspectDirectoryRequest) GetProgressOnly() bool {
+	if x != nil {
+		return x.ProgressOnly
+	}
+	return false
+}
+
+// InspectDirectoryResponse has the fields of hostdirs.State.
+type InspectDirectoryResponse struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	HasData   bool                   `protobuf:"varint,1,opt,name=has_data,json=hasData,proto3" json:"has_data,omitempty"`
+	Mount     string                 `protobuf:"bytes,2,opt,name=mount,proto3" json:"mount,omitempty"`
+	RoomBytes int64                  `protobuf:"varint,3,opt,name=room_bytes,json=roomBytes,proto3" json:"room_bytes,omitempty"`
+	Obstacle  string                 `protobuf:"bytes,4,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
+	// What a running restore has written so far.
+	ArrivedBytes  int64 `protobuf:"varint,5,opt,name=arrived_bytes,json=arrivedBytes,proto3" json:"arrived_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectDirectoryResponse) Reset() {
+	*x = InspectDirectoryResponse{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[82]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectDirectoryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectDirectoryResponse) ProtoMessage() {}
+
+func (x *InspectDirectoryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[82]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectDirectoryResponse.ProtoReflect.Descriptor instead.
+func (*InspectDirectoryResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{82}
+}
+
+func (x *InspectDirectoryResponse) GetHasData() bool {
+	if x != nil {
+		return x.HasData
+	}
+	return false
+}
+
+func (x *InspectDirectoryResponse) GetMount() string {
+	if x != nil {
+		return x.Mount
+	}
+	return ""
+}
+
+func (x *InspectDirectoryResponse) GetRoomBytes() int64 {
+	if x != nil {
+		return x.RoomBytes
+	}
+	return 0
+}
+
+func (x *InspectDirectoryResponse) GetObstacle() string {
+	if x != nil {
+		return x.Obstacle
+	}
+	return ""
+}
+
+func (x *InspectDirectoryResponse) GetArrivedBytes() int64 {
+	if x != nil {
+		return x.ArrivedBytes
+	}
+	return 0
+}
+
 type RunBackupJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One for each volume, or one for a probe.
@@ -4260,7 +4519,7 @@ type RunBackupJobResponse struct {
 
 func (x *RunBackupJobResponse) Reset() {
 	*x = RunBackupJobResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[80]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4272,7 +4531,7 @@ func (x *RunBackupJobResponse) String() string {
 func (*RunBackupJobResponse) ProtoMessage() {}
 
 func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[80]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4285,7 +4544,7 @@ func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobResponse.ProtoReflect.Descriptor instead.
 func (*RunBackupJobResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *RunBackupJobResponse) GetResults() []*BackupJobResult {
@@ -4316,14 +4575,16 @@ type BackupJobResult struct {
 	// How long before the end of the job the volume was cloned.
 	AgeNanos int64 `protobuf:"varint,10,opt,name=age_nanos,json=ageNanos,proto3" json:"age_nanos,omitempty"`
 	// The space that the files take in the volume.
-	UsedBytes     int64 `protobuf:"varint,11,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	UsedBytes int64 `protobuf:"varint,11,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	// The mount point of a directory's file system.
+	Mount         string `protobuf:"bytes,12,opt,name=mount,proto3" json:"mount,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BackupJobResult) Reset() {
 	*x = BackupJobResult{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[81]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4335,7 +4596,7 @@ func (x *BackupJobResult) String() string {
 func (*BackupJobResult) ProtoMessage() {}
 
 func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[81]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4348,7 +4609,7 @@ func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobResult.ProtoReflect.Descriptor instead.
 func (*BackupJobResult) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *BackupJobResult) GetError() string {
@@ -4428,6 +4689,13 @@ func (x *BackupJobResult) GetUsedBytes() int64 {
 	return 0
 }
 
+func (x *BackupJobResult) GetMount() string {
+	if x != nil {
+		return x.Mount
+	}
+	return ""
+}
+
 // AccessRepositoryRequest is a part of a request in restic's REST protocol. The first
 // message has all fields but data, and the others have the body.
 type AccessRepositoryRequest struct {
@@ -4447,7 +4715,7 @@ type AccessRepositoryRequest struct {
 
 func (x *AccessRepositoryRequest) Reset() {
 	*x = AccessRepositoryRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[82]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4459,7 +4727,7 @@ func (x *AccessRepositoryRequest) String() string {
 func (*AccessRepositoryRequest) ProtoMessage() {}
 
 func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[82]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4472,7 +4740,7 @@ func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryRequest.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{82}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *AccessRepositoryRequest) GetTarget() string {
@@ -4533,7 +4801,7 @@ type AccessRepositoryResponse struct {
 
 func (x *AccessRepositoryResponse) Reset() {
 	*x = AccessRepositoryResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[83]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4545,7 +4813,7 @@ func (x *AccessRepositoryResponse) String() string {
 func (*AccessRepositoryResponse) ProtoMessage() {}
 
 func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[83]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4558,7 +4826,7 @@ func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryResponse.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{83}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *AccessRepositoryResponse) GetStatus() int32 {
@@ -4850,7 +5118,7 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\x0fmax_pause_nanos\x18\x06 \x01(\x03R\rmaxPauseNanos\x12=\n" +
 	"\avolumes\x18\a \x03(\v2#.wherry.internal.v1.BackupJobVolumeR\avolumes\x12\x16\n" +
 	"\x06marker\x18\b \x01(\tR\x06marker\x12\x16\n" +
-	"\x06exists\x18\t \x01(\bR\x06exists\"\xae\x01\n" +
+	"\x06exists\x18\t \x01(\bR\x06exists\"\x8a\x02\n" +
 	"\x0fBackupJobVolume\x12,\n" +
 	"\x06volume\x18\x01 \x01(\v2\x14.google.protobuf.AnyR\x06volume\x12\x1e\n" +
 	"\n" +
@@ -4858,9 +5126,32 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"repository\x12\x1a\n" +
 	"\bpassword\x18\x03 \x01(\tR\bpassword\x12\x15\n" +
 	"\x06key_id\x18\x04 \x01(\tR\x05keyId\x12\x1a\n" +
-	"\bsnapshot\x18\x05 \x01(\tR\bsnapshot\"U\n" +
+	"\bsnapshot\x18\x05 \x01(\tR\bsnapshot\x12D\n" +
+	"\tdirectory\x18\x06 \x01(\v2&.wherry.internal.v1.BackupJobDirectoryR\tdirectory\x12\x14\n" +
+	"\x05group\x18\a \x01(\x05R\x05group\"\xd3\x01\n" +
+	"\x12BackupJobDirectory\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\x12\x14\n" +
+	"\x05mount\x18\x03 \x01(\tR\x05mount\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\x04 \x01(\x03R\tsizeBytes\x12\x0e\n" +
+	"\x02id\x18\x05 \x01(\tR\x02id\x12\x14\n" +
+	"\x05stamp\x18\x06 \x01(\tR\x05stamp\x12\x16\n" +
+	"\x06former\x18\a \x01(\tR\x06former\x12\x18\n" +
+	"\aforeign\x18\b \x01(\bR\aforeign\"u\n" +
+	"\x17InspectDirectoryRequest\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12!\n" +
+	"\fstopped_pods\x18\x02 \x03(\tR\vstoppedPods\x12#\n" +
+	"\rprogress_only\x18\x03 \x01(\bR\fprogressOnly\"\xab\x01\n" +
+	"\x18InspectDirectoryResponse\x12\x19\n" +
+	"\bhas_data\x18\x01 \x01(\bR\ahasData\x12\x14\n" +
+	"\x05mount\x18\x02 \x01(\tR\x05mount\x12\x1d\n" +
+	"\n" +
+	"room_bytes\x18\x03 \x01(\x03R\troomBytes\x12\x1a\n" +
+	"\bobstacle\x18\x04 \x01(\tR\bobstacle\x12#\n" +
+	"\rarrived_bytes\x18\x05 \x01(\x03R\farrivedBytes\"U\n" +
 	"\x14RunBackupJobResponse\x12=\n" +
-	"\aresults\x18\x01 \x03(\v2#.wherry.internal.v1.BackupJobResultR\aresults\"\xbc\x02\n" +
+	"\aresults\x18\x01 \x03(\v2#.wherry.internal.v1.BackupJobResultR\aresults\"\xd2\x02\n" +
 	"\x0fBackupJobResult\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x12\n" +
 	"\x04full\x18\x02 \x01(\bR\x04full\x12\x12\n" +
@@ -4876,7 +5167,8 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\tage_nanos\x18\n" +
 	" \x01(\x03R\bageNanos\x12\x1d\n" +
 	"\n" +
-	"used_bytes\x18\v \x01(\x03R\tusedBytes\"\xae\x01\n" +
+	"used_bytes\x18\v \x01(\x03R\tusedBytes\x12\x14\n" +
+	"\x05mount\x18\f \x01(\tR\x05mount\"\xae\x01\n" +
 	"\x17AccessRepositoryRequest\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\tR\x06method\x12\x12\n" +
@@ -4889,7 +5181,7 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\fcontent_type\x18\x02 \x01(\tR\vcontentType\x12%\n" +
 	"\x0econtent_length\x18\x03 \x01(\tR\rcontentLength\x12#\n" +
 	"\rcontent_range\x18\x04 \x01(\tR\fcontentRange\x12\x12\n" +
-	"\x04data\x18\x05 \x01(\fR\x04data2\xa7\x1d\n" +
+	"\x04data\x18\x05 \x01(\fR\x04data2\x96\x1e\n" +
 	"\x04Node\x12S\n" +
 	"\x04Logs\x12#.wherry.internal.v1.NodeLogsRequest\x1a$.wherry.internal.v1.NodeLogsResponse0\x01\x12l\n" +
 	"\rListEndedPods\x12,.wherry.internal.v1.NodeListEndedPodsRequest\x1a-.wherry.internal.v1.NodeListEndedPodsResponse\x12b\n" +
@@ -4923,7 +5215,8 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\x12ListDeletedVolumes\x12-.wherry.internal.v1.ListDeletedVolumesRequest\x1a..wherry.internal.v1.ListDeletedVolumesResponse0\x01\x12g\n" +
 	"\x0eUndeleteVolume\x12).wherry.internal.v1.UndeleteVolumeRequest\x1a*.wherry.internal.v1.UndeleteVolumeResponse\x12^\n" +
 	"\vPurgeVolume\x12&.wherry.internal.v1.PurgeVolumeRequest\x1a'.wherry.internal.v1.PurgeVolumeResponse\x12d\n" +
-	"\rMeasureVolume\x12(.wherry.internal.v1.MeasureVolumeRequest\x1a).wherry.internal.v1.MeasureVolumeResponse\x12`\n" +
+	"\rMeasureVolume\x12(.wherry.internal.v1.MeasureVolumeRequest\x1a).wherry.internal.v1.MeasureVolumeResponse\x12m\n" +
+	"\x10InspectDirectory\x12+.wherry.internal.v1.InspectDirectoryRequest\x1a,.wherry.internal.v1.InspectDirectoryResponse\x12`\n" +
 	"\vImportFiles\x12&.wherry.internal.v1.ImportFilesRequest\x1a'.wherry.internal.v1.ImportFilesResponse(\x01\x12`\n" +
 	"\vExportFiles\x12&.wherry.internal.v1.ExportFilesRequest\x1a'.wherry.internal.v1.ExportFilesResponse0\x01\x12a\n" +
 	"\fTakeSnapshot\x12'.wherry.internal.v1.TakeSnapshotRequest\x1a(.wherry.internal.v1.TakeSnapshotResponse\x12g\n" +
@@ -4949,7 +5242,7 @@ func file_wherry_internal_v1_node_proto_rawDescGZIP() []byte {
 	return file_wherry_internal_v1_node_proto_rawDescData
 }
 
-var file_wherry_internal_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
+var file_wherry_internal_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 87)
 var file_wherry_internal_v1_node_proto_goTypes = []any{
 	(*NodeLogsRequest)(nil),                 // 0: wherry.internal.v1.NodeLogsRequest
 	(*NodeLogsResponse)(nil),                // 1: wherry.internal.v1.NodeLogsResponse
@@ -5031,146 +5324,152 @@ var file_wherry_internal_v1_node_proto_goTypes = []any{
 	(*RevertVolumeResponse)(nil),            // 77: wherry.internal.v1.RevertVolumeResponse
 	(*RunBackupJobRequest)(nil),             // 78: wherry.internal.v1.RunBackupJobRequest
 	(*BackupJobVolume)(nil),                 // 79: wherry.internal.v1.BackupJobVolume
-	(*RunBackupJobResponse)(nil),            // 80: wherry.internal.v1.RunBackupJobResponse
-	(*BackupJobResult)(nil),                 // 81: wherry.internal.v1.BackupJobResult
-	(*AccessRepositoryRequest)(nil),         // 82: wherry.internal.v1.AccessRepositoryRequest
-	(*AccessRepositoryResponse)(nil),        // 83: wherry.internal.v1.AccessRepositoryResponse
-	(*wherryv1.LogsRequest)(nil),            // 84: wherry.v1.LogsRequest
-	(*wherryv1.ListEndedPodsRequest)(nil),   // 85: wherry.v1.ListEndedPodsRequest
-	(*wherryv1.EndedPod)(nil),               // 86: wherry.v1.EndedPod
-	(*wherryv1.ExecRequest)(nil),            // 87: wherry.v1.ExecRequest
-	(*wherryv1.ExecResponse)(nil),           // 88: wherry.v1.ExecResponse
-	(*wherryv1.GetUsageRequest)(nil),        // 89: wherry.v1.GetUsageRequest
-	(*wherryv1.GetUsageResponse)(nil),       // 90: wherry.v1.GetUsageResponse
-	(wherryv1.Daemon)(0),                    // 91: wherry.v1.Daemon
-	(*wherryv1.DiagnoseDaemonResponse)(nil), // 92: wherry.v1.DiagnoseDaemonResponse
-	(*wherryv1.NodeImage)(nil),              // 93: wherry.v1.NodeImage
-	(wherryv1.ImagePull)(0),                 // 94: wherry.v1.ImagePull
-	(*wherryv1.ImageDetails)(nil),           // 95: wherry.v1.ImageDetails
-	(*wherryv1.VerifiedImage)(nil),          // 96: wherry.v1.VerifiedImage
-	(*wherryv1.ArchivedImage)(nil),          // 97: wherry.v1.ArchivedImage
-	(*anypb.Any)(nil),                       // 98: google.protobuf.Any
+	(*BackupJobDirectory)(nil),              // 80: wherry.internal.v1.BackupJobDirectory
+	(*InspectDirectoryRequest)(nil),         // 81: wherry.internal.v1.InspectDirectoryRequest
+	(*InspectDirectoryResponse)(nil),        // 82: wherry.internal.v1.InspectDirectoryResponse
+	(*RunBackupJobResponse)(nil),            // 83: wherry.internal.v1.RunBackupJobResponse
+	(*BackupJobResult)(nil),                 // 84: wherry.internal.v1.BackupJobResult
+	(*AccessRepositoryRequest)(nil),         // 85: wherry.internal.v1.AccessRepositoryRequest
+	(*AccessRepositoryResponse)(nil),        // 86: wherry.internal.v1.AccessRepositoryResponse
+	(*wherryv1.LogsRequest)(nil),            // 87: wherry.v1.LogsRequest
+	(*wherryv1.ListEndedPodsRequest)(nil),   // 88: wherry.v1.ListEndedPodsRequest
+	(*wherryv1.EndedPod)(nil),               // 89: wherry.v1.EndedPod
+	(*wherryv1.ExecRequest)(nil),            // 90: wherry.v1.ExecRequest
+	(*wherryv1.ExecResponse)(nil),           // 91: wherry.v1.ExecResponse
+	(*wherryv1.GetUsageRequest)(nil),        // 92: wherry.v1.GetUsageRequest
+	(*wherryv1.GetUsageResponse)(nil),       // 93: wherry.v1.GetUsageResponse
+	(wherryv1.Daemon)(0),                    // 94: wherry.v1.Daemon
+	(*wherryv1.DiagnoseDaemonResponse)(nil), // 95: wherry.v1.DiagnoseDaemonResponse
+	(*wherryv1.NodeImage)(nil),              // 96: wherry.v1.NodeImage
+	(wherryv1.ImagePull)(0),                 // 97: wherry.v1.ImagePull
+	(*wherryv1.ImageDetails)(nil),           // 98: wherry.v1.ImageDetails
+	(*wherryv1.VerifiedImage)(nil),          // 99: wherry.v1.VerifiedImage
+	(*wherryv1.ArchivedImage)(nil),          // 100: wherry.v1.ArchivedImage
+	(*anypb.Any)(nil),                       // 101: google.protobuf.Any
 }
 var file_wherry_internal_v1_node_proto_depIdxs = []int32{
-	84, // 0: wherry.internal.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
-	85, // 1: wherry.internal.v1.NodeListEndedPodsRequest.request:type_name -> wherry.v1.ListEndedPodsRequest
-	86, // 2: wherry.internal.v1.NodeListEndedPodsResponse.pods:type_name -> wherry.v1.EndedPod
-	84, // 3: wherry.internal.v1.NodeEndedLogsRequest.request:type_name -> wherry.v1.LogsRequest
-	87, // 4: wherry.internal.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
-	88, // 5: wherry.internal.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
-	9,  // 6: wherry.internal.v1.DialRequest.start:type_name -> wherry.internal.v1.DialStart
-	13, // 7: wherry.internal.v1.UsageResponse.node:type_name -> wherry.internal.v1.Usage
-	14, // 8: wherry.internal.v1.UsageResponse.pods:type_name -> wherry.internal.v1.PodUsage
-	15, // 9: wherry.internal.v1.PodUsage.containers:type_name -> wherry.internal.v1.ContainerUsage
-	13, // 10: wherry.internal.v1.ContainerUsage.usage:type_name -> wherry.internal.v1.Usage
-	89, // 11: wherry.internal.v1.HistoryRequest.request:type_name -> wherry.v1.GetUsageRequest
-	90, // 12: wherry.internal.v1.HistoryResponse.response:type_name -> wherry.v1.GetUsageResponse
-	91, // 13: wherry.internal.v1.NodeDiagnoseRequest.daemon:type_name -> wherry.v1.Daemon
-	92, // 14: wherry.internal.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseDaemonResponse
-	93, // 15: wherry.internal.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
-	93, // 16: wherry.internal.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
-	94, // 17: wherry.internal.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
-	95, // 18: wherry.internal.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
-	30, // 19: wherry.internal.v1.ResolveTagResponse.failure:type_name -> wherry.internal.v1.RegistryFailure
-	30, // 20: wherry.internal.v1.FindNewerTagsResponse.failure:type_name -> wherry.internal.v1.RegistryFailure
-	93, // 21: wherry.internal.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
-	96, // 22: wherry.internal.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
-	97, // 23: wherry.internal.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
-	97, // 24: wherry.internal.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
-	93, // 25: wherry.internal.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
-	98, // 26: wherry.internal.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
-	98, // 27: wherry.internal.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
-	98, // 28: wherry.internal.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
-	98, // 29: wherry.internal.v1.TakeSnapshotRequest.volume:type_name -> google.protobuf.Any
-	67, // 30: wherry.internal.v1.TakeSnapshotResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
-	67, // 31: wherry.internal.v1.ListSnapshotsResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
-	98, // 32: wherry.internal.v1.RevertVolumeRequest.volume:type_name -> google.protobuf.Any
-	79, // 33: wherry.internal.v1.RunBackupJobRequest.volumes:type_name -> wherry.internal.v1.BackupJobVolume
-	98, // 34: wherry.internal.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
-	81, // 35: wherry.internal.v1.RunBackupJobResponse.results:type_name -> wherry.internal.v1.BackupJobResult
-	0,  // 36: wherry.internal.v1.Node.Logs:input_type -> wherry.internal.v1.NodeLogsRequest
-	2,  // 37: wherry.internal.v1.Node.ListEndedPods:input_type -> wherry.internal.v1.NodeListEndedPodsRequest
-	4,  // 38: wherry.internal.v1.Node.EndedLogs:input_type -> wherry.internal.v1.NodeEndedLogsRequest
-	6,  // 39: wherry.internal.v1.Node.Exec:input_type -> wherry.internal.v1.NodeExecRequest
-	8,  // 40: wherry.internal.v1.Node.Dial:input_type -> wherry.internal.v1.DialRequest
-	11, // 41: wherry.internal.v1.Node.Usage:input_type -> wherry.internal.v1.UsageRequest
-	16, // 42: wherry.internal.v1.Node.History:input_type -> wherry.internal.v1.HistoryRequest
-	18, // 43: wherry.internal.v1.Node.Diagnose:input_type -> wherry.internal.v1.NodeDiagnoseRequest
-	20, // 44: wherry.internal.v1.Node.ListImages:input_type -> wherry.internal.v1.NodeListImagesRequest
-	22, // 45: wherry.internal.v1.Node.PullImage:input_type -> wherry.internal.v1.NodePullImageRequest
-	24, // 46: wherry.internal.v1.Node.InspectImage:input_type -> wherry.internal.v1.NodeInspectImageRequest
-	26, // 47: wherry.internal.v1.Node.ResolveTag:input_type -> wherry.internal.v1.ResolveTagRequest
-	28, // 48: wherry.internal.v1.Node.FindNewerTags:input_type -> wherry.internal.v1.FindNewerTagsRequest
-	31, // 49: wherry.internal.v1.Node.RemoveImage:input_type -> wherry.internal.v1.NodeRemoveImageRequest
-	33, // 50: wherry.internal.v1.Node.PruneImages:input_type -> wherry.internal.v1.NodePruneImagesRequest
-	35, // 51: wherry.internal.v1.Node.VerifyImages:input_type -> wherry.internal.v1.NodeVerifyImagesRequest
-	37, // 52: wherry.internal.v1.Node.ExportImage:input_type -> wherry.internal.v1.NodeExportImageRequest
-	39, // 53: wherry.internal.v1.Node.HasImage:input_type -> wherry.internal.v1.HasImageRequest
-	41, // 54: wherry.internal.v1.Node.ReadBlob:input_type -> wherry.internal.v1.ReadBlobRequest
-	43, // 55: wherry.internal.v1.Node.MissingLayers:input_type -> wherry.internal.v1.MissingLayersRequest
-	45, // 56: wherry.internal.v1.Node.StageImage:input_type -> wherry.internal.v1.StageImageRequest
-	47, // 57: wherry.internal.v1.Node.FetchImports:input_type -> wherry.internal.v1.FetchImportsRequest
-	49, // 58: wherry.internal.v1.Node.ReadVolume:input_type -> wherry.internal.v1.ReadVolumeRequest
-	51, // 59: wherry.internal.v1.Node.WriteVolume:input_type -> wherry.internal.v1.WriteVolumeRequest
-	53, // 60: wherry.internal.v1.Node.DiscardVolume:input_type -> wherry.internal.v1.DiscardVolumeRequest
-	55, // 61: wherry.internal.v1.Node.ListDeletedVolumes:input_type -> wherry.internal.v1.ListDeletedVolumesRequest
-	57, // 62: wherry.internal.v1.Node.UndeleteVolume:input_type -> wherry.internal.v1.UndeleteVolumeRequest
-	59, // 63: wherry.internal.v1.Node.PurgeVolume:input_type -> wherry.internal.v1.PurgeVolumeRequest
-	61, // 64: wherry.internal.v1.Node.MeasureVolume:input_type -> wherry.internal.v1.MeasureVolumeRequest
-	63, // 65: wherry.internal.v1.Node.ImportFiles:input_type -> wherry.internal.v1.ImportFilesRequest
-	65, // 66: wherry.internal.v1.Node.ExportFiles:input_type -> wherry.internal.v1.ExportFilesRequest
-	70, // 67: wherry.internal.v1.Node.TakeSnapshot:input_type -> wherry.internal.v1.TakeSnapshotRequest
-	72, // 68: wherry.internal.v1.Node.DeleteSnapshot:input_type -> wherry.internal.v1.DeleteSnapshotRequest
-	74, // 69: wherry.internal.v1.Node.ListSnapshots:input_type -> wherry.internal.v1.ListSnapshotsRequest
-	68, // 70: wherry.internal.v1.Node.ListCopies:input_type -> wherry.internal.v1.ListCopiesRequest
-	76, // 71: wherry.internal.v1.Node.RevertVolume:input_type -> wherry.internal.v1.RevertVolumeRequest
-	78, // 72: wherry.internal.v1.Node.RunBackupJob:input_type -> wherry.internal.v1.RunBackupJobRequest
-	82, // 73: wherry.internal.v1.Node.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
-	82, // 74: wherry.internal.v1.JobRepositories.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
-	1,  // 75: wherry.internal.v1.Node.Logs:output_type -> wherry.internal.v1.NodeLogsResponse
-	3,  // 76: wherry.internal.v1.Node.ListEndedPods:output_type -> wherry.internal.v1.NodeListEndedPodsResponse
-	5,  // 77: wherry.internal.v1.Node.EndedLogs:output_type -> wherry.internal.v1.NodeEndedLogsResponse
-	7,  // 78: wherry.internal.v1.Node.Exec:output_type -> wherry.internal.v1.NodeExecResponse
-	10, // 79: wherry.internal.v1.Node.Dial:output_type -> wherry.internal.v1.DialResponse
-	12, // 80: wherry.internal.v1.Node.Usage:output_type -> wherry.internal.v1.UsageResponse
-	17, // 81: wherry.internal.v1.Node.History:output_type -> wherry.internal.v1.HistoryResponse
-	19, // 82: wherry.internal.v1.Node.Diagnose:output_type -> wherry.internal.v1.NodeDiagnoseResponse
-	21, // 83: wherry.internal.v1.Node.ListImages:output_type -> wherry.internal.v1.NodeListImagesResponse
-	23, // 84: wherry.internal.v1.Node.PullImage:output_type -> wherry.internal.v1.NodePullImageResponse
-	25, // 85: wherry.internal.v1.Node.InspectImage:output_type -> wherry.internal.v1.NodeInspectImageResponse
-	27, // 86: wherry.internal.v1.Node.ResolveTag:output_type -> wherry.internal.v1.ResolveTagResponse
-	29, // 87: wherry.internal.v1.Node.FindNewerTags:output_type -> wherry.internal.v1.FindNewerTagsResponse
-	32, // 88: wherry.internal.v1.Node.RemoveImage:output_type -> wherry.internal.v1.NodeRemoveImageResponse
-	34, // 89: wherry.internal.v1.Node.PruneImages:output_type -> wherry.internal.v1.NodePruneImagesResponse
-	36, // 90: wherry.internal.v1.Node.VerifyImages:output_type -> wherry.internal.v1.NodeVerifyImagesResponse
-	38, // 91: wherry.internal.v1.Node.ExportImage:output_type -> wherry.internal.v1.NodeExportImageResponse
-	40, // 92: wherry.internal.v1.Node.HasImage:output_type -> wherry.internal.v1.HasImageResponse
-	42, // 93: wherry.internal.v1.Node.ReadBlob:output_type -> wherry.internal.v1.ReadBlobResponse
-	44, // 94: wherry.internal.v1.Node.MissingLayers:output_type -> wherry.internal.v1.MissingLayersResponse
-	46, // 95: wherry.internal.v1.Node.StageImage:output_type -> wherry.internal.v1.StageImageResponse
-	48, // 96: wherry.internal.v1.Node.FetchImports:output_type -> wherry.internal.v1.FetchImportsResponse
-	50, // 97: wherry.internal.v1.Node.ReadVolume:output_type -> wherry.internal.v1.ReadVolumeResponse
-	52, // 98: wherry.internal.v1.Node.WriteVolume:output_type -> wherry.internal.v1.WriteVolumeResponse
-	54, // 99: wherry.internal.v1.Node.DiscardVolume:output_type -> wherry.internal.v1.DiscardVolumeResponse
-	56, // 100: wherry.internal.v1.Node.ListDeletedVolumes:output_type -> wherry.internal.v1.ListDeletedVolumesResponse
-	58, // 101: wherry.internal.v1.Node.UndeleteVolume:output_type -> wherry.internal.v1.UndeleteVolumeResponse
-	60, // 102: wherry.internal.v1.Node.PurgeVolume:output_type -> wherry.internal.v1.PurgeVolumeResponse
-	62, // 103: wherry.internal.v1.Node.MeasureVolume:output_type -> wherry.internal.v1.MeasureVolumeResponse
-	64, // 104: wherry.internal.v1.Node.ImportFiles:output_type -> wherry.internal.v1.ImportFilesResponse
-	66, // 105: wherry.internal.v1.Node.ExportFiles:output_type -> wherry.internal.v1.ExportFilesResponse
-	71, // 106: wherry.internal.v1.Node.TakeSnapshot:output_type -> wherry.internal.v1.TakeSnapshotResponse
-	73, // 107: wherry.internal.v1.Node.DeleteSnapshot:output_type -> wherry.internal.v1.DeleteSnapshotResponse
-	75, // 108: wherry.internal.v1.Node.ListSnapshots:output_type -> wherry.internal.v1.ListSnapshotsResponse
-	69, // 109: wherry.internal.v1.Node.ListCopies:output_type -> wherry.internal.v1.ListCopiesResponse
-	77, // 110: wherry.internal.v1.Node.RevertVolume:output_type -> wherry.internal.v1.RevertVolumeResponse
-	80, // 111: wherry.internal.v1.Node.RunBackupJob:output_type -> wherry.internal.v1.RunBackupJobResponse
-	83, // 112: wherry.internal.v1.Node.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
-	83, // 113: wherry.internal.v1.JobRepositories.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
-	75, // [75:114] is the sub-list for method output_type
-	36, // [36:75] is the sub-list for method input_type
-	36, // [36:36] is the sub-list for extension type_name
-	36, // [36:36] is the sub-list for extension extendee
-	0,  // [0:36] is the sub-list for field type_name
+	87,  // 0: wherry.internal.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	88,  // 1: wherry.internal.v1.NodeListEndedPodsRequest.request:type_name -> wherry.v1.ListEndedPodsRequest
+	89,  // 2: wherry.internal.v1.NodeListEndedPodsResponse.pods:type_name -> wherry.v1.EndedPod
+	87,  // 3: wherry.internal.v1.NodeEndedLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	90,  // 4: wherry.internal.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
+	91,  // 5: wherry.internal.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
+	9,   // 6: wherry.internal.v1.DialRequest.start:type_name -> wherry.internal.v1.DialStart
+	13,  // 7: wherry.internal.v1.UsageResponse.node:type_name -> wherry.internal.v1.Usage
+	14,  // 8: wherry.internal.v1.UsageResponse.pods:type_name -> wherry.internal.v1.PodUsage
+	15,  // 9: wherry.internal.v1.PodUsage.containers:type_name -> wherry.internal.v1.ContainerUsage
+	13,  // 10: wherry.internal.v1.ContainerUsage.usage:type_name -> wherry.internal.v1.Usage
+	92,  // 11: wherry.internal.v1.HistoryRequest.request:type_name -> wherry.v1.GetUsageRequest
+	93,  // 12: wherry.internal.v1.HistoryResponse.response:type_name -> wherry.v1.GetUsageResponse
+	94,  // 13: wherry.internal.v1.NodeDiagnoseRequest.daemon:type_name -> wherry.v1.Daemon
+	95,  // 14: wherry.internal.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseDaemonResponse
+	96,  // 15: wherry.internal.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
+	96,  // 16: wherry.internal.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
+	97,  // 17: wherry.internal.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
+	98,  // 18: wherry.internal.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
+	30,  // 19: wherry.internal.v1.ResolveTagResponse.failure:type_name -> wherry.internal.v1.RegistryFailure
+	30,  // 20: wherry.internal.v1.FindNewerTagsResponse.failure:type_name -> wherry.internal.v1.RegistryFailure
+	96,  // 21: wherry.internal.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
+	99,  // 22: wherry.internal.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
+	100, // 23: wherry.internal.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
+	100, // 24: wherry.internal.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
+	96,  // 25: wherry.internal.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
+	101, // 26: wherry.internal.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
+	101, // 27: wherry.internal.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
+	101, // 28: wherry.internal.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
+	101, // 29: wherry.internal.v1.TakeSnapshotRequest.volume:type_name -> google.protobuf.Any
+	67,  // 30: wherry.internal.v1.TakeSnapshotResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
+	67,  // 31: wherry.internal.v1.ListSnapshotsResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
+	101, // 32: wherry.internal.v1.RevertVolumeRequest.volume:type_name -> google.protobuf.Any
+	79,  // 33: wherry.internal.v1.RunBackupJobRequest.volumes:type_name -> wherry.internal.v1.BackupJobVolume
+	101, // 34: wherry.internal.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
+	80,  // 35: wherry.internal.v1.BackupJobVolume.directory:type_name -> wherry.internal.v1.BackupJobDirectory
+	84,  // 36: wherry.internal.v1.RunBackupJobResponse.results:type_name -> wherry.internal.v1.BackupJobResult
+	0,   // 37: wherry.internal.v1.Node.Logs:input_type -> wherry.internal.v1.NodeLogsRequest
+	2,   // 38: wherry.internal.v1.Node.ListEndedPods:input_type -> wherry.internal.v1.NodeListEndedPodsRequest
+	4,   // 39: wherry.internal.v1.Node.EndedLogs:input_type -> wherry.internal.v1.NodeEndedLogsRequest
+	6,   // 40: wherry.internal.v1.Node.Exec:input_type -> wherry.internal.v1.NodeExecRequest
+	8,   // 41: wherry.internal.v1.Node.Dial:input_type -> wherry.internal.v1.DialRequest
+	11,  // 42: wherry.internal.v1.Node.Usage:input_type -> wherry.internal.v1.UsageRequest
+	16,  // 43: wherry.internal.v1.Node.History:input_type -> wherry.internal.v1.HistoryRequest
+	18,  // 44: wherry.internal.v1.Node.Diagnose:input_type -> wherry.internal.v1.NodeDiagnoseRequest
+	20,  // 45: wherry.internal.v1.Node.ListImages:input_type -> wherry.internal.v1.NodeListImagesRequest
+	22,  // 46: wherry.internal.v1.Node.PullImage:input_type -> wherry.internal.v1.NodePullImageRequest
+	24,  // 47: wherry.internal.v1.Node.InspectImage:input_type -> wherry.internal.v1.NodeInspectImageRequest
+	26,  // 48: wherry.internal.v1.Node.ResolveTag:input_type -> wherry.internal.v1.ResolveTagRequest
+	28,  // 49: wherry.internal.v1.Node.FindNewerTags:input_type -> wherry.internal.v1.FindNewerTagsRequest
+	31,  // 50: wherry.internal.v1.Node.RemoveImage:input_type -> wherry.internal.v1.NodeRemoveImageRequest
+	33,  // 51: wherry.internal.v1.Node.PruneImages:input_type -> wherry.internal.v1.NodePruneImagesRequest
+	35,  // 52: wherry.internal.v1.Node.VerifyImages:input_type -> wherry.internal.v1.NodeVerifyImagesRequest
+	37,  // 53: wherry.internal.v1.Node.ExportImage:input_type -> wherry.internal.v1.NodeExportImageRequest
+	39,  // 54: wherry.internal.v1.Node.HasImage:input_type -> wherry.internal.v1.HasImageRequest
+	41,  // 55: wherry.internal.v1.Node.ReadBlob:input_type -> wherry.internal.v1.ReadBlobRequest
+	43,  // 56: wherry.internal.v1.Node.MissingLayers:input_type -> wherry.internal.v1.MissingLayersRequest
+	45,  // 57: wherry.internal.v1.Node.StageImage:input_type -> wherry.internal.v1.StageImageRequest
+	47,  // 58: wherry.internal.v1.Node.FetchImports:input_type -> wherry.internal.v1.FetchImportsRequest
+	49,  // 59: wherry.internal.v1.Node.ReadVolume:input_type -> wherry.internal.v1.ReadVolumeRequest
+	51,  // 60: wherry.internal.v1.Node.WriteVolume:input_type -> wherry.internal.v1.WriteVolumeRequest
+	53,  // 61: wherry.internal.v1.Node.DiscardVolume:input_type -> wherry.internal.v1.DiscardVolumeRequest
+	55,  // 62: wherry.internal.v1.Node.ListDeletedVolumes:input_type -> wherry.internal.v1.ListDeletedVolumesRequest
+	57,  // 63: wherry.internal.v1.Node.UndeleteVolume:input_type -> wherry.internal.v1.UndeleteVolumeRequest
+	59,  // 64: wherry.internal.v1.Node.PurgeVolume:input_type -> wherry.internal.v1.PurgeVolumeRequest
+	61,  // 65: wherry.internal.v1.Node.MeasureVolume:input_type -> wherry.internal.v1.MeasureVolumeRequest
+	81,  // 66: wherry.internal.v1.Node.InspectDirectory:input_type -> wherry.internal.v1.InspectDirectoryRequest
+	63,  // 67: wherry.internal.v1.Node.ImportFiles:input_type -> wherry.internal.v1.ImportFilesRequest
+	65,  // 68: wherry.internal.v1.Node.ExportFiles:input_type -> wherry.internal.v1.ExportFilesRequest
+	70,  // 69: wherry.internal.v1.Node.TakeSnapshot:input_type -> wherry.internal.v1.TakeSnapshotRequest
+	72,  // 70: wherry.internal.v1.Node.DeleteSnapshot:input_type -> wherry.internal.v1.DeleteSnapshotRequest
+	74,  // 71: wherry.internal.v1.Node.ListSnapshots:input_type -> wherry.internal.v1.ListSnapshotsRequest
+	68,  // 72: wherry.internal.v1.Node.ListCopies:input_type -> wherry.internal.v1.ListCopiesRequest
+	76,  // 73: wherry.internal.v1.Node.RevertVolume:input_type -> wherry.internal.v1.RevertVolumeRequest
+	78,  // 74: wherry.internal.v1.Node.RunBackupJob:input_type -> wherry.internal.v1.RunBackupJobRequest
+	85,  // 75: wherry.internal.v1.Node.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
+	85,  // 76: wherry.internal.v1.JobRepositories.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
+	1,   // 77: wherry.internal.v1.Node.Logs:output_type -> wherry.internal.v1.NodeLogsResponse
+	3,   // 78: wherry.internal.v1.Node.ListEndedPods:output_type -> wherry.internal.v1.NodeListEndedPodsResponse
+	5,   // 79: wherry.internal.v1.Node.EndedLogs:output_type -> wherry.internal.v1.NodeEndedLogsResponse
+	7,   // 80: wherry.internal.v1.Node.Exec:output_type -> wherry.internal.v1.NodeExecResponse
+	10,  // 81: wherry.internal.v1.Node.Dial:output_type -> wherry.internal.v1.DialResponse
+	12,  // 82: wherry.internal.v1.Node.Usage:output_type -> wherry.internal.v1.UsageResponse
+	17,  // 83: wherry.internal.v1.Node.History:output_type -> wherry.internal.v1.HistoryResponse
+	19,  // 84: wherry.internal.v1.Node.Diagnose:output_type -> wherry.internal.v1.NodeDiagnoseResponse
+	21,  // 85: wherry.internal.v1.Node.ListImages:output_type -> wherry.internal.v1.NodeListImagesResponse
+	23,  // 86: wherry.internal.v1.Node.PullImage:output_type -> wherry.internal.v1.NodePullImageResponse
+	25,  // 87: wherry.internal.v1.Node.InspectImage:output_type -> wherry.internal.v1.NodeInspectImageResponse
+	27,  // 88: wherry.internal.v1.Node.ResolveTag:output_type -> wherry.internal.v1.ResolveTagResponse
+	29,  // 89: wherry.internal.v1.Node.FindNewerTags:output_type -> wherry.internal.v1.FindNewerTagsResponse
+	32,  // 90: wherry.internal.v1.Node.RemoveImage:output_type -> wherry.internal.v1.NodeRemoveImageResponse
+	34,  // 91: wherry.internal.v1.Node.PruneImages:output_type -> wherry.internal.v1.NodePruneImagesResponse
+	36,  // 92: wherry.internal.v1.Node.VerifyImages:output_type -> wherry.internal.v1.NodeVerifyImagesResponse
+	38,  // 93: wherry.internal.v1.Node.ExportImage:output_type -> wherry.internal.v1.NodeExportImageResponse
+	40,  // 94: wherry.internal.v1.Node.HasImage:output_type -> wherry.internal.v1.HasImageResponse
+	42,  // 95: wherry.internal.v1.Node.ReadBlob:output_type -> wherry.internal.v1.ReadBlobResponse
+	44,  // 96: wherry.internal.v1.Node.MissingLayers:output_type -> wherry.internal.v1.MissingLayersResponse
+	46,  // 97: wherry.internal.v1.Node.StageImage:output_type -> wherry.internal.v1.StageImageResponse
+	48,  // 98: wherry.internal.v1.Node.FetchImports:output_type -> wherry.internal.v1.FetchImportsResponse
+	50,  // 99: wherry.internal.v1.Node.ReadVolume:output_type -> wherry.internal.v1.ReadVolumeResponse
+	52,  // 100: wherry.internal.v1.Node.WriteVolume:output_type -> wherry.internal.v1.WriteVolumeResponse
+	54,  // 101: wherry.internal.v1.Node.DiscardVolume:output_type -> wherry.internal.v1.DiscardVolumeResponse
+	56,  // 102: wherry.internal.v1.Node.ListDeletedVolumes:output_type -> wherry.internal.v1.ListDeletedVolumesResponse
+	58,  // 103: wherry.internal.v1.Node.UndeleteVolume:output_type -> wherry.internal.v1.UndeleteVolumeResponse
+	60,  // 104: wherry.internal.v1.Node.PurgeVolume:output_type -> wherry.internal.v1.PurgeVolumeResponse
+	62,  // 105: wherry.internal.v1.Node.MeasureVolume:output_type -> wherry.internal.v1.MeasureVolumeResponse
+	82,  // 106: wherry.internal.v1.Node.InspectDirectory:output_type -> wherry.internal.v1.InspectDirectoryResponse
+	64,  // 107: wherry.internal.v1.Node.ImportFiles:output_type -> wherry.internal.v1.ImportFilesResponse
+	66,  // 108: wherry.internal.v1.Node.ExportFiles:output_type -> wherry.internal.v1.ExportFilesResponse
+	71,  // 109: wherry.internal.v1.Node.TakeSnapshot:output_type -> wherry.internal.v1.TakeSnapshotResponse
+	73,  // 110: wherry.internal.v1.Node.DeleteSnapshot:output_type -> wherry.internal.v1.DeleteSnapshotResponse
+	75,  // 111: wherry.internal.v1.Node.ListSnapshots:output_type -> wherry.internal.v1.ListSnapshotsResponse
+	69,  // 112: wherry.internal.v1.Node.ListCopies:output_type -> wherry.internal.v1.ListCopiesResponse
+	77,  // 113: wherry.internal.v1.Node.RevertVolume:output_type -> wherry.internal.v1.RevertVolumeResponse
+	83,  // 114: wherry.internal.v1.Node.RunBackupJob:output_type -> wherry.internal.v1.RunBackupJobResponse
+	86,  // 115: wherry.internal.v1.Node.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
+	86,  // 116: wherry.internal.v1.JobRepositories.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
+	77,  // [77:117] is the sub-list for method output_type
+	37,  // [37:77] is the sub-list for method input_type
+	37,  // [37:37] is the sub-list for extension type_name
+	37,  // [37:37] is the sub-list for extension extendee
+	0,   // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_wherry_internal_v1_node_proto_init() }
@@ -5184,7 +5483,7 @@ func file_wherry_internal_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_internal_v1_node_proto_rawDesc), len(file_wherry_internal_v1_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   84,
+			NumMessages:   87,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -48,6 +48,7 @@ const (
 	Node_UndeleteVolume_FullMethodName     = "/wherry.internal.v1.Node/UndeleteVolume"
 	Node_PurgeVolume_FullMethodName        = "/wherry.internal.v1.Node/PurgeVolume"
 	Node_MeasureVolume_FullMethodName      = "/wherry.internal.v1.Node/MeasureVolume"
+	Node_InspectDirectory_FullMethodName   = "/wherry.internal.v1.Node/InspectDirectory"
 	Node_ImportFiles_FullMethodName        = "/wherry.internal.v1.Node/ImportFiles"
 	Node_ExportFiles_FullMethodName        = "/wherry.internal.v1.Node/ExportFiles"
 	Node_TakeSnapshot_FullMethodName       = "/wherry.internal.v1.Node/TakeSnapshot"
@@ -125,6 +126,8 @@ type NodeClient interface {
 	PurgeVolume(ctx context.Context, in *PurgeVolumeRequest, opts ...grpc.CallOption) (*PurgeVolumeResponse, error)
 	// MeasureVolume returns the size of a volume's data, and of the data that are arriving.
 	MeasureVolume(ctx context.Context, in *MeasureVolumeRequest, opts ...grpc.CallOption) (*MeasureVolumeResponse, error)
+	// InspectDirectory says whether a restore could replace a directory of the node.
+	InspectDirectory(ctx context.Context, in *InspectDirectoryRequest, opts ...grpc.CallOption) (*InspectDirectoryResponse, error)
 	// ImportFiles gives a volume the files of a tar archive, and then moves its former data
 	// to the trash.
 	ImportFiles(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ImportFilesRequest, ImportFilesResponse], error)
@@ -525,6 +528,16 @@ func (c *nodeClient) MeasureVolume(ctx context.Context, in *MeasureVolumeRequest
 	return out, nil
 }
 
+func (c *nodeClient) InspectDirectory(ctx context.Context, in *InspectDirectoryRequest, opts ...grpc.CallOption) (*InspectDirectoryResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(InspectDirectoryResponse)
+	err := c.cc.Invoke(ctx, Node_InspectDirectory_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *nodeClient) ImportFiles(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ImportFilesRequest, ImportFilesResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[11], Node_ImportFiles_FullMethodName, cOpts...)
@@ -714,6 +727,8 @@ type NodeServer interface {
 	PurgeVolume(context.Context, *PurgeVolumeRequest) (*PurgeVolumeResponse, error)
 	// MeasureVolume returns the size of a volume's data, and of the data that are arriving.
 	MeasureVolume(context.Context, *MeasureVolumeRequest) (*MeasureVolumeResponse, error)
+	// InspectDirectory says whether a restore could replace a directory of the node.
+	InspectDirectory(context.Context, *InspectDirectoryRequest) (*InspectDirectoryResponse, error)
 	// ImportFiles gives a volume the files of a tar archive, and then moves its former data
 	// to the trash.
 	ImportFiles(grpc.ClientStreamingServer[ImportFilesRequest, ImportFilesResponse]) error
@@ -835,6 +850,9 @@ func (UnimplementedNodeServer) PurgeVolume(context.Context, *PurgeVolumeRequest)
 }
 func (UnimplementedNodeServer) MeasureVolume(context.Context, *MeasureVolumeRequest) (*MeasureVolumeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method MeasureVolume not implemented")
+}
+func (UnimplementedNodeServer) InspectDirectory(context.Context, *InspectDirectoryRequest) (*InspectDirectoryResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method InspectDirectory not implemented")
 }
 func (UnimplementedNodeServer) ImportFiles(grpc.ClientStreamingServer[ImportFilesRequest, ImportFilesResponse]) error {
 	return status.Error(codes.Unimplemented, "method ImportFiles not implemented")
@@ -1313,6 +1331,24 @@ func _Node_MeasureVolume_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Node_InspectDirectory_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(InspectDirectoryRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).InspectDirectory(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_InspectDirectory_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).InspectDirectory(ctx, req.(*InspectDirectoryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Node_ImportFiles_Handler(srv interface{}, stream grpc.ServerStream) error {
 	return srv.(NodeServer).ImportFiles(&grpc.GenericServerStream[ImportFilesRequest, ImportFilesResponse]{ServerStream: stream})
 }
@@ -1510,6 +1546,10 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "MeasureVolume",
 			Handler:    _Node_MeasureVolume_Handler,
+		},
+		{
+			MethodName: "InspectDirectory",
+			Handler:    _Node_InspectDirectory_Handler,
 		},
 		{
 			MethodName: "TakeSnapshot",

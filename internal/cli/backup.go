@@ -12,6 +12,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 func backupCommand(s *session) *cobra.Command {
@@ -101,8 +102,12 @@ func (b *backups) selects(names []string, s *wherryv1.BackupSeries) bool {
 	return slices.ContainsFunc(names, func(name string) bool { return b.isNamed(s, name) })
 }
 
-// isNamed reports whether name is that of a series, or of its claim in the current namespace.
+// isNamed reports whether name is that of a series, of its directory, or of its claim in the current namespace.
 func (b *backups) isNamed(s *wherryv1.BackupSeries, name string) bool {
+	if dir, isDirectory, err := parseDirectory(name); isDirectory {
+		own, _ := hostdirs.Parse(s.GetDirectory())
+		return err == nil && b.selects(nil, s) && slices.Contains([]string{own.Path, own.String()}, dir)
+	}
 	namesClaim := name == s.GetClaim() && s.GetNamespace() == b.namespace
 	return name == s.GetName() || namesClaim
 }

@@ -74,7 +74,7 @@ func printSeries(w io.Writer, list []*wherryv1.BackupSeries) {
 	fmt.Fprintln(w, "NAMESPACE\tCLAIM\tGENERATIONS\tBACKUP\tDRILL\tSTATUS")
 	for _, s := range list {
 		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\n",
-			cmp.Or(s.GetNamespace(), "-"), cmp.Or(s.GetClaim(), "<cluster>"), len(s.GetGenerations()),
+			cmp.Or(s.GetNamespace(), "-"), cmp.Or(s.GetClaim(), oneLine(s.GetDirectory()), "<cluster>"), len(s.GetGenerations()),
 			report.Ago(s.GetLastBackupTime()), report.Ago(s.GetLastDrillTime()), seriesStatus(s, time.Now()))
 	}
 }

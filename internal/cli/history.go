@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -18,20 +20,22 @@ import (
 	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/report"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 const aboutHistory = "A restore point is a moment of an application: backups, snapshots, and data that were deleted or replaced. " +
 	"`wherry restore --to POINT` returns to it. `-o wide` shows each copy."
 
 const (
-	claimKind = "PersistentVolumeClaim"
+	claimKind     = "PersistentVolumeClaim"
+	directoryKind = "Directory"
 	// maxHistory limits the list of points, in bytes.
 	maxHistory = 64 << 20
 )
 
 func historyCommand(s *session) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:               "history [KIND/NAME]",
+		Use:               "history [KIND/NAME|DIRECTORY]",
 		Short:             "List the restore points of a namespace, a workload or a claim",
 		Long:              "List the restore points of a namespace, a workload or a claim, the newest first.\n\n" + aboutHistory,
 		Example:           "  wherry history -n gitea\n  wherry history statefulset/db\n  wherry history pvc/photos -o wide",
@@ -50,7 +54,7 @@ func historyCommand(s *session) *cobra.Command {
 
 func (c *composeCommands) history() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "history [KIND/NAME]",
+		Use:   "history [KIND/NAME|DIRECTORY]",
 		Short: "List the project's restore points",
 		Long:  "List the restore points of the project, the newest first.\n\n" + aboutHistory,
 		Args:  cobra.MaximumNArgs(1),
@@ -106,10 +110,24 @@ var subjectKinds = [][]string{
 	{"Job"}, {"Pod", "po"},
 }
 
-// parseSubject parses the argument KIND/NAME, if there is one. A name alone is a claim's.
+// parseDirectory returns an absolute path or NODE:PATH, and reports whether an argument names a directory.
+// A relative path begins with a dot.
+func parseDirectory(arg string) (_ string, isDirectory bool, _ error) {
+	if strings.HasPrefix(arg, ".") {
+		absolute, err := filepath.Abs(arg)
+		return filepath.ToSlash(absolute), true, err
+	}
+	_, isDirectory = hostdirs.Parse(arg)
+	return path.Clean(arg), isDirectory, nil
+}
+
+// parseSubject parses the argument KIND/NAME or DIRECTORY, if there is one. A name alone is a claim's.
 func parseSubject(args []string) (*wherryv1.HistorySubject, error) {
 	if len(args) == 0 {
 		return nil, nil
+	}
+	if dir, isDirectory, err := parseDirectory(args[0]); isDirectory {
+		return &wherryv1.HistorySubject{Kind: directoryKind, Name: dir}, err
 	}
 	kind, name, hasKind := strings.Cut(args[0], "/")
 	if !hasKind {
@@ -196,10 +214,11 @@ func distinct(texts []string) string {
 }
 
 func dataName(c *wherryv1.DataCopy) string {
+	name := oneLine(cmp.Or(c.GetClaim(), c.GetDirectory()))
 	if c.GetInconsistent() {
-		return c.GetClaim() + " (not consistent)"
+		return name + " (not consistent)"
 	}
-	return c.GetClaim()
+	return name
 }
 
 func placeOf(c *wherryv1.DataCopy) string {

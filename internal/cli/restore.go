@@ -43,7 +43,7 @@ func (r *restoring) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&r.to, "to", "", `a point of "wherry history"; last-backup, before-update or before-restore; a VolumeSnapshot; a volume; `+
 		`or a time, such as 2030-01-02, "2030-01-02 15:04" or 36h (ago)`)
-	f.StringVar(&r.as, "as", "", "give the claim's data to the claim with this name instead, which is created if it is missing")
+	f.StringVar(&r.as, "as", "", "give the data to this claim or directory instead, which is created if it is missing")
 	f.StringVar(&r.node, "node", "", "node for new volumes; default: a node that suits the pods, if possible the former node")
 	f.BoolVar(&r.dataOnly, "data-only", false, "leave the objects as they are")
 	f.BoolVar(&r.dryRun, "dry-run", false, "only show the plan")
@@ -56,7 +56,7 @@ func (r *restoring) addFlags(cmd *cobra.Command) {
 
 func restoreCommand(s *session) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "restore [KIND/NAME]",
+		Use:   "restore [KIND/NAME|DIRECTORY]",
 		Short: "Return a namespace, a workload or a claim to a restore point",
 		Long:  "Return a namespace, a workload or a claim to a restore point.\n\n" + aboutRestore,
 		Example: "  # Bring back a deleted namespace, or a deleted claim\n  wherry restore -n gitea\n  wherry restore pvc/photos\n\n" +
@@ -79,7 +79,7 @@ func restoreCommand(s *session) *cobra.Command {
 
 func (c *composeCommands) restore() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "restore [KIND/NAME]",
+		Use:   "restore [KIND/NAME|DIRECTORY]",
 		Short: "Return the project to a restore point",
 		Long:  "Return the project to a restore point.\n\n" + aboutRestore,
 		Args:  cobra.MaximumNArgs(1),
@@ -128,15 +128,22 @@ func (r *restoring) request(namespace string, args []string, now time.Time) (*wh
 	if err != nil {
 		return nil, err
 	}
-	if r.as != "" && subject.GetKind() != claimKind {
-		return nil, errors.New("--as is only for a claim: name it as pvc/NAME")
-	}
 	request := &wherryv1.RestoreApplicationRequest{
-		Namespace:   namespace,
-		Subject:     subject,
-		DataOnly:    r.dataOnly,
-		TargetClaim: r.as,
-		Node:        r.node,
+		Namespace: namespace,
+		Subject:   subject,
+		DataOnly:  r.dataOnly,
+		Node:      r.node,
+	}
+	switch {
+	case r.as == "":
+	case subject.GetKind() == claimKind:
+		request.TargetClaim = r.as
+	case subject.GetKind() == directoryKind:
+		if request.TargetPath, _, err = parseDirectory(r.as); err != nil {
+			return nil, err
+		}
+	default:
+		return nil, errors.New("--as is only for a claim or a directory: name it as pvc/NAME or by its path")
 	}
 	switch at, err := statefile.ParseTime(r.to, now); {
 	case r.to == "":

@@ -29,6 +29,16 @@ func (r *restoring) printPlan(namespace string, plan *wherryv1.RestorePlan) erro
 		}
 		printRow(w, "  "+c.GetClaim(), copyName(c.GetCopy()), momentOf(c.GetCopy().GetCreateTime()), c.GetNode(), present)
 	}
+	if len(plan.GetDirectories()) > 0 {
+		printRow(w, "  DIRECTORY", "GETS", "AS OF", "NODE", "PRESENT DATA")
+	}
+	for _, d := range plan.GetDirectories() {
+		present := "none"
+		if d.GetReplacesData() {
+			present = "stay beside it"
+		}
+		printRow(w, "  "+oneLine(d.GetPath()), copyName(d.GetCopy()), momentOf(d.GetCopy().GetCreateTime()), d.GetNode(), present)
+	}
 	if err := w.Flush(); err != nil {
 		return err
 	}
@@ -64,6 +74,9 @@ func copyName(c *wherryv1.DataCopy) string {
 	case wherryv1.DataCopyForm_DATA_COPY_FORM_SNAPSHOT:
 		return "snapshot " + c.GetSource()
 	default:
+		if c.GetDirectory() != "" {
+			return "its former files"
+		}
 		return "volume " + oneLine(c.GetSource())
 	}
 }
@@ -73,6 +86,10 @@ func (r *restoring) printResult(request *wherryv1.RestoreApplicationRequest, pla
 	for _, c := range plan.GetClaims() {
 		fmt.Fprintf(r.Out, "claim %s/%s: restored %s\n", request.GetNamespace(), c.GetClaim(), copyName(c.GetCopy()))
 		replaced = replaced || c.GetReplacesData()
+	}
+	for _, d := range plan.GetDirectories() {
+		fmt.Fprintf(r.Out, "directory %s:%s: restored %s\n", d.GetNode(), oneLine(d.GetPath()), copyName(d.GetCopy()))
+		replaced = replaced || d.GetReplacesData()
 	}
 	if !replaced {
 		fmt.Fprintln(r.Out, "The restore is complete.")

@@ -72,6 +72,9 @@ func (r *assignmentCache) bundles(signer string) []*certificatesv1.ClusterTrustB
 func (r *assignmentCache) namedBy(pod *corev1.Pod) map[api.Key]bool {
 	named := map[api.Key]bool{settings.Key: true, settings.LoginsKey: true} // a change retries failed pulls
 	assignment.Reach(named, assignment.PodNames(pod), r.object)
+	if slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.HostPath != nil }) {
+		named[api.Key{Resource: "namespaces", Name: pod.Namespace}] = true // it has the fences of directories
+	}
 	for _, p := range podspec.Projections(&pod.Spec) {
 		if p.ClusterTrustBundle != nil {
 			named[anyBundle] = true

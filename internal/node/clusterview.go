@@ -12,12 +12,14 @@ import (
 	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/node/storage"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // clusterView provides the cluster's objects and settings to the pods' workers. The Syncer provides
 // services and DNS.
 type clusterView struct {
 	*netsync.Syncer
+	node      string
 	cache     *assignmentCache
 	storage   *storage.Storage
 	hostsFile string // the machine's
@@ -51,6 +53,15 @@ func (c clusterView) CheckOwner(v *corev1.PersistentVolume) error { return c.sto
 func (c clusterView) CheckReplica(v *corev1.PersistentVolume) error {
 	return c.storage.Replicas.Check(v)
 }
+
+// Fenced implements podworker.Cluster.
+func (c clusterView) Fenced(name string) []string {
+	namespace, _ := get[*corev1.Namespace](c.cache, "", name)
+	return hostdirs.Fenced(namespace, c.node)
+}
+
+// Fenced returns the directories of the node that are being restored for a namespace.
+func (n *Node) Fenced(namespace string) []string { return n.shared.Cluster.Fenced(namespace) }
 
 // Self implements podworker.Cluster.
 func (c clusterView) Self() *corev1.Node {

@@ -162,7 +162,7 @@ func (n *Node) newShared() *podworker.Node {
 		Cgroups:         n.parts.Cgroups,
 		MaxRestartDelay: n.cfg.MaxRestartDelay,
 		LeaveTimeout:    n.cfg.LeaveTimeout,
-		Cluster:         clusterView{Syncer: n.Net, cache: n.cache, storage: n.Storage, hostsFile: n.cfg.Hosts, log: n.log},
+		Cluster:         clusterView{Syncer: n.Net, node: n.cfg.Name, cache: n.cache, storage: n.Storage, hostsFile: n.cfg.Hosts, log: n.log},
 		Token:           n.tokens.get,
 		LeaveServices:   n.leaveServices,
 		Log:             n.parts.Log,

@@ -75,6 +75,13 @@ type Runtime interface {
 	// which may be blocked in the kernel. The sandbox can then only be removed. A missing sandbox is no error.
 	KillSandbox(ctx context.Context, id string) error
 
+	// PauseSandbox freezes every process of a sandbox until resume is called, or until the Runtime is opened again. It returns
+	// ErrNotFound if no process can run there.
+	PauseSandbox(id string) (resume func() error, err error)
+
+	// PausedSince reports whether a sandbox has been paused at any time from t until now.
+	PausedSince(id string, t time.Time) bool
+
 	// RemoveSandbox kills and removes a sandbox with all its containers, whatever its state. It
 	// does nothing if the sandbox does not exist.
 	RemoveSandbox(ctx context.Context, id string) error

@@ -26,6 +26,8 @@ const (
 	// workload always has the current hash. The template gets the hash only after a change, so that
 	// enabling RolloutOnConfig restarts no pods.
 	ConfigHash = "wherry.dev/config-hash"
+	// RestoreWithData, with the value "true", lets a ConfigMap or Secret return with its namespace's data although no workload reads it.
+	RestoreWithData = "wherry.dev/restore-with-data"
 	// StartAfter lists Services. A pod's containers start when these Services have ready endpoints.
 	StartAfter = "wherry.dev/start-after"
 )

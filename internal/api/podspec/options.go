@@ -159,13 +159,15 @@ func (u Ulimit) check(name string) error {
 	return nil
 }
 
-// ValidateOptionsUpdate keeps the annotation ContainerOptions of a pod as it was created. It is a part of the spec in
-// all but its place, and Pod Security checks neither updates of annotations, nor the status, nor a binding.
-func ValidateOptionsUpdate(is, was map[string]string) field.ErrorList {
-	now, has := is[ContainerOptions]
-	if before, had := was[ContainerOptions]; now == before && has == had {
-		return nil
+// ValidateOptionsUpdate keeps the annotations ContainerOptions and BackupDirectories of a pod as it was created. They are a part of
+// the spec in all but their place, and Pod Security checks neither updates of annotations, nor the status, nor a binding.
+func ValidateOptionsUpdate(is, was map[string]string) (errs field.ErrorList) {
+	for _, key := range []string{ContainerOptions, BackupDirectories} {
+		now, has := is[key]
+		if before, had := was[key]; now != before || has != had {
+			errs = append(errs, field.Forbidden(field.NewPath("metadata", "annotations").Key(key),
+				"may not be added, changed or removed once the pod exists; change the pod's template, or create the pod again"))
+		}
 	}
-	return field.ErrorList{field.Forbidden(field.NewPath("metadata", "annotations").Key(ContainerOptions),
-		"may not be added, changed or removed once the pod exists; change the pod's template, or create the pod again")}
+	return errs
 }

@@ -29,6 +29,8 @@ func ValidateAnnotations(all map[string]string, s *corev1.PodSpec, path *field.P
 			if _, err := OptionsOf(all, s); err != nil {
 				errs.invalid(path.Key(key), field.OmitValueType{}, "%v", err)
 			}
+		case key == BackupDirectories:
+			checkDirectories(errs, value, s, path.Key(key))
 		case key == CopyImageFiles:
 			checkImageFiles(errs, value, s, path.Key(key))
 		case key == corev1.PodDeletionCost:

@@ -103,6 +103,7 @@ var table = []row{
 	{Works, "Service", "metadata[wherry.dev/dns-aliases]", "[Further names](network.md#aliases) within the namespace."},
 	{Works, pods, "metadata[wherry.dev/copy-image-files]",
 		"[Fills an empty volume](storage.md#starting-with-the-images-files) from the image. Every level of Pod Security allows it."},
+	{Works, pods, "metadata[wherry.dev/backup-directories]", "[Backs up hostPath volumes](restore.md#directories-of-the-host) in place."},
 	{Works, "PersistentVolumeClaim", "metadata[wherry.dev/grow]",
 		"A claim of the class `local` [grows by itself](storage.md#growing-automatically)."},
 	{Works, "PersistentVolumeClaim", "metadata[volume.kubernetes.io/selected-node] metadata[volume.kubernetes.io/storage-provisioner] " +

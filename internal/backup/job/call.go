@@ -52,25 +52,63 @@ func (j Job) request(id string) (*internalv1.RunBackupJobRequest, error) {
 		Exists:        j.Exists,
 	}
 	for _, v := range j.Volumes {
-		if v.Object == nil {
-			return nil, fmt.Errorf("the job has no volume for the repository %s", v.Repository)
-		}
-		object, err := api.ToAny(v.Object)
+		m, err := v.message()
 		if err != nil {
 			return nil, err
 		}
-		r.Volumes = append(r.Volumes, &internalv1.BackupJobVolume{
-			Volume:     object,
-			Repository: v.Repository,
-			Password:   v.Password,
-			KeyId:      v.KeyID,
-			Snapshot:   v.Snapshot,
-		})
+		r.Volumes = append(r.Volumes, m)
 	}
 	return r, nil
 }
 
-// FromRequest returns the job that Run has sent. Each of its volumes has an Object with a claimRef.
+func (v Volume) message() (m *internalv1.BackupJobVolume, err error) {
+	m = &internalv1.BackupJobVolume{Repository: v.Repository, Password: v.Password, KeyId: v.KeyID, Snapshot: v.Snapshot, Group: v.Group}
+	switch d := v.Directory; {
+	case d != nil:
+		m.Directory = &internalv1.BackupJobDirectory{
+			Namespace: d.Namespace,
+			Path:      d.Path,
+			Mount:     d.Mount,
+			SizeBytes: d.Bytes,
+			Id:        d.ID,
+			Stamp:     d.Stamp,
+			Former:    d.Former,
+			Foreign:   d.Foreign,
+		}
+	case v.Object == nil:
+		err = fmt.Errorf("the job has no volume for the repository %s", v.Repository)
+	default:
+		m.Volume, err = api.ToAny(v.Object)
+	}
+	return m, err
+}
+
+func volumeOf(m *internalv1.BackupJobVolume) (Volume, error) {
+	v := Volume{Repository: m.GetRepository(), Password: m.GetPassword(), KeyID: m.GetKeyId(), Snapshot: m.GetSnapshot(), Group: m.GetGroup()}
+	if d := m.GetDirectory(); d != nil {
+		v.Directory = &Directory{
+			Namespace: d.GetNamespace(),
+			Path:      d.GetPath(),
+			Mount:     d.GetMount(),
+			Bytes:     d.GetSizeBytes(),
+			ID:        d.GetId(),
+			Stamp:     d.GetStamp(),
+			Former:    d.GetFormer(),
+			Foreign:   d.GetForeign(),
+		}
+		return v, nil
+	}
+	v.Object = &corev1.PersistentVolume{}
+	if err := api.FromAny(m.GetVolume(), v.Object); err != nil {
+		return v, err
+	}
+	if v.Object.Spec.ClaimRef == nil {
+		return v, fmt.Errorf("volume %s has no claimRef", v.Object.Name)
+	}
+	return v, nil
+}
+
+// FromRequest returns the job that Run has sent. Each of its volumes has a Directory, or an Object with a claimRef.
 func FromRequest(r *internalv1.RunBackupJobRequest) (Job, error) {
 	j := Job{
 		Kind:     Kind(r.GetKind()),
@@ -80,21 +118,12 @@ func FromRequest(r *internalv1.RunBackupJobRequest) (Job, error) {
 		Marker:   r.GetMarker(),
 		Exists:   r.GetExists(),
 	}
-	for i, v := range r.GetVolumes() {
-		object := &corev1.PersistentVolume{}
-		if err := api.FromAny(v.GetVolume(), object); err != nil {
+	for i, m := range r.GetVolumes() {
+		v, err := volumeOf(m)
+		if err != nil {
 			return Job{}, apierr.BadRequest("volumes[%d]: %v", i, err)
 		}
-		if object.Spec.ClaimRef == nil {
-			return Job{}, apierr.BadRequest("volumes[%d]: volume %s has no claimRef", i, object.Name)
-		}
-		j.Volumes = append(j.Volumes, Volume{
-			Object:     object,
-			Repository: v.GetRepository(),
-			Password:   v.GetPassword(),
-			KeyID:      v.GetKeyId(),
-			Snapshot:   v.GetSnapshot(),
-		})
+		j.Volumes = append(j.Volumes, v)
 	}
 	return j, nil
 }
@@ -115,6 +144,7 @@ func Response(results []Result) *internalv1.RunBackupJobResponse {
 			Inconsistent: oneLine(r.Inconsistent),
 			AgeNanos:     int64(r.Age),
 			UsedBytes:    r.Used,
+			Mount:        r.Mount,
 		})
 	}
 	return answer
@@ -132,6 +162,7 @@ func resultOf(m *internalv1.BackupJobResult) Result {
 		Inconsistent: oneLine(m.GetInconsistent()),
 		Age:          time.Duration(m.GetAgeNanos()),
 		Used:         m.GetUsedBytes(),
+		Mount:        m.GetMount(),
 	}
 	if id := r.Snapshot.ID; id != "" && !restic.IsSnapshotID(id) {
 		r.Error = "the node names an invalid snapshot"

@@ -24,7 +24,7 @@ type Kind string
 const (
 	// Probe checks that the machine can use the location.
 	Probe Kind = "probe"
-	// Backup backs up all volumes of the job, as of the same moment.
+	// Backup backs up all volumes of the job, see Volume.Group.
 	Backup Kind = "backup"
 	// Restore replaces the data of a volume, and Drill checks that this would work.
 	Restore Kind = "restore"
@@ -64,12 +64,33 @@ type Job struct {
 	Exists bool
 }
 
-// Volume is a volume of the node, with the repository to use.
+// Volume is a volume or a directory of the node, with the repository to use.
 type Volume struct {
+	// Either Object or Directory is set.
 	Object                      *corev1.PersistentVolume
+	Directory                   *Directory
 	Repository, Password, KeyID string
 	// Snapshot is the backup to restore or drill.
 	Snapshot string
+	// Group is the same for the volumes of a backup that must be of one moment. A node that can clone captures all groups at once.
+	Group int32
+}
+
+// Directory is a directory of the node.
+type Directory struct {
+	Namespace, Path string
+	// Mount is the mount point of the file system that has had the directory, or empty.
+	Mount string
+	// Bytes is the size of the backup to drill.
+	Bytes int64
+	// ID names a restore, which is not repeated once it has succeeded.
+	ID string
+	// Stamp describes the data that the restore replaces. Without it, the restore replaces no data.
+	Stamp string
+	// Former, if set, is the ID of an earlier restore, whose replaced data return instead of a backup.
+	Former string
+	// Foreign means that another node may have made the backup.
+	Foreign bool
 }
 
 // Result is the outcome for one volume, or of a probe.
@@ -85,11 +106,12 @@ type Result struct {
 	// Snapshot is the new backup. Inconsistent says why it is not crash-consistent, or is empty.
 	Snapshot     restic.Summary
 	Inconsistent string
-	// Age is how long before the end of the job the volume was cloned. Without a clone, a backup may have
-	// data up to that end.
+	// Age is how long before the end of the job the backup's data were captured, at the least.
 	Age time.Duration
 	// Used is the space that the files take in the volume, in bytes.
 	Used int64
+	// Mount is the mount point of a directory's file system.
+	Mount string
 }
 
 // Fail records an error, unless err is nil.
@@ -102,7 +124,7 @@ func (r *Result) Fail(err error) {
 	r.Busy = errors.Is(err, apierr.ErrConflict)
 }
 
-// Together marks the backups of one job as not consistent unless all of its claims, whose number is given,
+// Together marks the backups of one group as not consistent unless all of its claims, whose number is given,
 // have a consistent backup. A restore then prefers an earlier moment for all of them.
 func Together(results []Result, claims int) []Result {
 	flawed := func(r Result) bool { return r.Error != "" || r.Inconsistent != "" }
@@ -110,7 +132,7 @@ func Together(results []Result, claims int) []Result {
 		return results
 	}
 	for i, r := range results {
-		results[i].Inconsistent = cmp.Or(r.Inconsistent, "another claim of its pod has no backup of the same moment")
+		results[i].Inconsistent = cmp.Or(r.Inconsistent, "another claim or directory of its application has no backup of the same moment")
 	}
 	return results
 }

@@ -11,7 +11,7 @@ import (
 )
 
 func TestTogether(t *testing.T) {
-	const other = "another claim of its pod has no backup of the same moment"
+	const other = "another claim or directory of its application has no backup of the same moment"
 	for _, c := range []struct {
 		name    string
 		results []Result

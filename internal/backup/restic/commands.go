@@ -93,9 +93,9 @@ func (r Repository) Unlock(ctx context.Context, all bool) error {
 	return r.query(ctx, nil, "", "unlock", fmt.Sprint("--remove-all=", all))
 }
 
-// Source is what a backup reads: the files on Device, or Stream as one file with the name File.
+// Source is what a backup reads: the files in Volume, or Stream as one file with the name File.
 type Source struct {
-	Device string
+	Volume sandbox.Volume
 	Stream io.Reader
 	File   string
 	Tag    string
@@ -131,7 +131,7 @@ type Summary struct {
 // Backup creates a snapshot. With ErrIncomplete it returns the snapshot too.
 func (r Repository) Backup(ctx context.Context, s Source) (Summary, error) {
 	var out output
-	c := sandbox.Command{Args: s.args(), Device: s.Device, Stdin: s.Stream, Gate: s.Ready, Stdout: &out}
+	c := sandbox.Command{Args: s.args(), Volume: s.Volume, Stdin: s.Stream, Gate: s.Ready, Stdout: &out}
 	err := r.runWithLock(ctx, c)
 	if errors.Is(err, ErrFull) {
 		return Summary{}, fmt.Errorf("write to the repository: %w", err)
@@ -156,9 +156,9 @@ func findSummary(output []byte) (Summary, bool) {
 	return Summary{}, false
 }
 
-// Restore writes the files of a snapshot to a device, and compares them with the snapshot's checksums. Like
+// Restore writes the files of a snapshot to a volume, and compares them with the snapshot's checksums. Like
 // all commands that only read, it takes no lock, so that it works on a full or read-only repository.
-func (r Repository) Restore(ctx context.Context, snapshot, device string) error {
+func (r Repository) Restore(ctx context.Context, snapshot string, to sandbox.Volume) error {
 	v, err := version(ctx)
 	if err != nil {
 		return err
@@ -168,7 +168,7 @@ func (r Repository) Restore(ctx context.Context, snapshot, device string) error 
 	if v >= 15 {
 		args = append(args, "--sparse")
 	}
-	return r.run(ctx, sandbox.Command{Args: args, Device: device, Writable: true})
+	return r.run(ctx, sandbox.Command{Args: args, Volume: to, Writable: true})
 }
 
 // Dump passes a file of a snapshot to read, or a directory as a tar archive.

@@ -32,13 +32,22 @@ const (
 
 // enter moves the calling thread into the sandbox, and returns a reference to GateFile.
 func (c Command) enter(program string) (*os.File, error) {
+	attach := c.mountDevice
+	if dir := c.Volume.Directory; dir != nil { // the kernel clones only the mounts of the thread's present namespace
+		clone, err := unix.OpenTree(int(dir.Fd()), "", unix.AT_EMPTY_PATH|unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+		if err != nil {
+			return nil, os.NewSyscallError("open_tree", err)
+		}
+		defer unix.Close(clone)
+		attach = func() error { return mountClone(clone) }
+	}
 	for _, step := range []func() error{
 		func() error { return unix.Unshare(unix.CLONE_NEWNS | unix.CLONE_NEWUTS | unix.CLONE_NEWIPC) },
 		func() error { return unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") },
 		func() error { return unix.Mount("sandbox", newRoot, "tmpfs", restricted, "size=256m,mode=700") },
 		func() error { return bind(program, programFile, unix.MS_RDONLY) },
 		c.populate,
-		c.mountVolume,
+		func() error { return c.mountVolume(attach) },
 		func() error { return unix.Chdir(newRoot) },
 		func() error { return unix.PivotRoot(".", ".") },
 		func() error { return unix.Unmount(".", unix.MNT_DETACH) },
@@ -107,23 +116,40 @@ func createMountPoint(from, to string) error {
 	return create(to, "")
 }
 
-// mountVolume shares the file system with the device's other mounts, whose mode it therefore has to match.
-func (c Command) mountVolume() error {
-	if c.Device == "" {
+// mountDevice shares the file system with the device's other mounts, whose mode it therefore has to match.
+func (c Command) mountDevice() error {
+	err := unix.Mount(c.Volume.Device, newRoot+Data, "ext4", volumeFlags, "")
+	if errors.Is(err, unix.EBUSY) {
+		err = unix.Mount(c.Volume.Device, newRoot+Data, "ext4", volumeFlags|unix.MS_RDONLY, "")
+	}
+	return os.NewSyscallError("mount "+c.Volume.Device, err)
+}
+
+// mountClone attaches a detached mount, and keeps the machine's later mounts from appearing in it.
+func mountClone(clone int) error {
+	if err := unix.MoveMount(clone, "", unix.AT_FDCWD, newRoot+Data, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
+		return os.NewSyscallError("move_mount", err)
+	}
+	return os.NewSyscallError("make the volume private", unix.Mount("", newRoot+Data, "", unix.MS_PRIVATE, ""))
+}
+
+// mountVolume lets attach mount the volume, and restricts that mount.
+func (c Command) mountVolume(attach func() error) error {
+	if c.Volume == (Volume{}) {
 		return nil
 	}
 	if err := os.Mkdir(newRoot+Data, 0o700); err != nil {
 		return err
 	}
-	err := unix.Mount(c.Device, newRoot+Data, "ext4", volumeFlags, "")
-	if errors.Is(err, unix.EBUSY) {
-		err = unix.Mount(c.Device, newRoot+Data, "ext4", volumeFlags|unix.MS_RDONLY, "")
+	if err := attach(); err != nil {
+		return err
 	}
-	if err == nil && !c.Writable {
-		err = unix.Mount("", newRoot+Data, "", unix.MS_BIND|unix.MS_REMOUNT|volumeFlags|unix.MS_RDONLY, "")
+	flags := uintptr(unix.MS_BIND | unix.MS_REMOUNT | volumeFlags)
+	if !c.Writable {
+		flags |= unix.MS_RDONLY
 	}
-	if err != nil {
-		return os.NewSyscallError("mount "+c.Device, err)
+	if err := unix.Mount("", newRoot+Data, "", flags, ""); err != nil {
+		return os.NewSyscallError("restrict the volume", err)
 	}
 	var st unix.Statfs_t
 	if err := unix.Statfs(newRoot+Data, &st); err != nil {

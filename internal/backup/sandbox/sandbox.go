@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
 	"runtime"
 	"strings"
@@ -20,13 +21,21 @@ import (
 
 // Paths in the sandbox.
 const (
-	// Data is the mount point of Command.Device.
+	// Data is the mount point of Command.Volume.
 	Data = "/data"
 	// Cache is the mount point of Command.Cache.
 	Cache = "/cache"
 	// GateFile is an empty file, see Command.Gate.
 	GateFile = "/gate"
 )
+
+// Volume has the files on which a program works. At most one field is set.
+type Volume struct {
+	// Device is a block device with an ext4 file system.
+	Device string
+	// Directory is an open directory of the machine. The program does not see the mounts below it.
+	Directory *os.File
+}
 
 // Command describes one run of a program.
 type Command struct {
@@ -36,9 +45,8 @@ type Command struct {
 	// Files has the contents of files that exist only in the sandbox, by absolute path. They share the root
 	// directory with the volume, so secrets belong in Env, which no path reaches.
 	Files map[string]string
-	// Device is a block device with an ext4 file system, or "". It is read-only unless Writable is set.
-	// The program can read and create its symbolic links, but cannot follow them.
-	Device   string
+	// Volume is read-only unless Writable is set. The program can read and create its symbolic links, but cannot follow them.
+	Volume   Volume
 	Writable bool
 	// Cache is a directory of the machine that the program may write to, or "".
 	Cache string

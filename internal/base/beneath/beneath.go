@@ -59,3 +59,12 @@ func MkdirAll(root, path string, perm os.FileMode) error {
 	defer r.Close()
 	return r.MkdirAll(rel, perm)
 }
+
+// Within reports whether name is dir or lies below it. Both are clean, absolute paths of a node.
+func Within(name, dir string) bool {
+	isBelow := dir != "" && strings.HasPrefix(name, strings.TrimSuffix(dir, "/")+"/")
+	return name == dir || isBelow
+}
+
+// Overlap reports whether one of two such paths is within the other.
+func Overlap(a, b string) bool { return Within(a, b) || Within(b, a) }

@@ -13,6 +13,8 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/base/filter"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/settings"
 	"github.com/wherry-project/wherry/internal/store"
@@ -24,15 +26,24 @@ type Catalog struct {
 	Config
 	Settings settings.Backup
 	Recovery *Recovery
-	// Entries begins with the state. It has an entry for each local claim, even before its first backup.
+	// Entries begins with the state. It has an entry for each local claim and each directory, even before its first backup.
 	Entries []*Entry
 }
 
 // Entry is a series with what the cluster says about it now.
 type Entry struct {
 	Series
-	// Volume is nil for the state, and for a series that has ended.
+	// Stored means that the series has a record.
+	Stored bool
+	// Volume is nil for the state, for a directory, and for a series that has ended.
 	Volume *corev1.PersistentVolume
+	// Named means that the namespace still names the directory for backups, and Pods has the pods that do so, on any node.
+	Named bool
+	Pods  []*corev1.Pod
+	// Fenced means that the directory is being restored.
+	Fenced bool
+	// attached means that the directory gets further backups.
+	attached bool
 	// since is when the series could have had its first backup. A nil schedule means never.
 	since          time.Time
 	backups, drill cron.Schedule
@@ -40,7 +51,7 @@ type Entry struct {
 }
 
 // Current reports whether the series gets further backups.
-func (e *Entry) Current() bool { return e.Claim == nil || e.Volume != nil }
+func (e *Entry) Current() bool { return e.IsState() || e.Volume != nil || e.attached }
 
 // Load returns the catalog, or nil if backups are not configured.
 func Load(s *store.Snapshot) (*Catalog, error) {
@@ -57,7 +68,8 @@ func Load(s *store.Snapshot) (*Catalog, error) {
 		return nil, err
 	}
 	err = c.attachVolumes(s)
-	slices.SortFunc(c.Claims(), func(a, b *Entry) int { return strings.Compare(a.Name, b.Name) })
+	c.attachDirectories(s)
+	slices.SortFunc(c.Data(), func(a, b *Entry) int { return strings.Compare(a.Name, b.Name) })
 	return c, err
 }
 
@@ -75,20 +87,26 @@ func (c *Catalog) loadSeries(s *store.Snapshot) error {
 		if r.Name == job.StateRepository {
 			state.Series = series
 		} else {
-			c.Entries = append(c.Entries, &Entry{Series: series})
+			c.Entries = append(c.Entries, &Entry{Series: series, Stored: true})
 		}
 	}
 	return nil
 }
 
-// attachVolumes connects each volume that is backed up with its open series, or with a new series.
-func (c *Catalog) attachVolumes(s *store.Snapshot) error {
+// openSeries returns the series that are not closed, by VolumeUID.
+func (c *Catalog) openSeries() map[types.UID]*Entry {
 	open := map[types.UID]*Entry{}
-	for _, e := range c.Claims() {
+	for _, e := range c.Data() {
 		if !e.Closed {
 			open[e.VolumeUID] = e
 		}
 	}
+	return open
+}
+
+// attachVolumes connects each volume that is backed up with its open series, or with a new series.
+func (c *Catalog) attachVolumes(s *store.Snapshot) error {
+	open := c.openSeries()
 	volumes, err := store.List[*corev1.PersistentVolume](s, "persistentvolumes", "")
 	for _, v := range volumes {
 		claim := claimOf(s, v)
@@ -97,7 +115,7 @@ func (c *Catalog) attachVolumes(s *store.Snapshot) error {
 		}
 		e := open[v.UID]
 		if e == nil {
-			e = &Entry{Series: Series{Name: c.unusedName(s, v, claim), VolumeUID: v.UID}}
+			e = &Entry{Series: Series{Name: c.unusedName(s, claim.Namespace, claim.Name, v.UID), VolumeUID: v.UID}}
 			c.Entries = append(c.Entries, e)
 		}
 		c.attach(e, v, claim)
@@ -123,11 +141,9 @@ func claimOf(s *store.Snapshot, v *corev1.PersistentVolume) *corev1.PersistentVo
 }
 
 // unusedName returns the name for the next series of a volume.
-func (c *Catalog) unusedName(
-	s *store.Snapshot, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim,
-) string {
+func (c *Catalog) unusedName(s *store.Snapshot, namespace, label string, uid types.UID) string {
 	for n := 1; ; n++ {
-		name := fmt.Sprintf("%s_%.100s_%s_%d", claim.Namespace, claim.Name, v.UID, n)
+		name := fmt.Sprintf("%s_%.100s_%s_%d", namespace, label, uid, n)
 		if _, taken := s.Get(c.Key(name)); !taken {
 			return name
 		}
@@ -141,12 +157,14 @@ func (c *Catalog) attach(e *Entry, v *corev1.PersistentVolume, claim *corev1.Per
 	e.Created = v.CreationTimestamp.Time
 	e.Chosen = e.Chosen || claims.Chosen(v) // the volume shows only its last transfer
 	e.Claim = template(claim, v)
+	c.schedule(e)
+}
+
+// schedule gives a current series the cluster's schedules.
+func (c *Catalog) schedule(e *Entry) {
 	e.backups = c.State().backups
 	e.drill = c.State().drill
-	e.since = c.Since
-	if v.CreationTimestamp.After(c.Since) {
-		e.since = v.CreationTimestamp.Time
-	}
+	e.since = wallclock.Later(e.Created, c.Since)
 }
 
 // template returns what is needed to create a claim again, with the capacity of its volume.
@@ -188,7 +206,17 @@ func (e *Entry) overrideSchedule(text string) {
 func (c *Catalog) State() *Entry { return c.Entries[0] }
 
 // Claims returns the entries of the present and former claims, ordered by name.
-func (c *Catalog) Claims() []*Entry { return c.Entries[1:] }
+func (c *Catalog) Claims() []*Entry {
+	return filter.Slice(c.Data(), func(e *Entry) bool { return e.Claim != nil })
+}
+
+// Directories is Claims for directories.
+func (c *Catalog) Directories() []*Entry {
+	return filter.Slice(c.Data(), func(e *Entry) bool { return e.Directory != nil })
+}
+
+// Data returns the entries of the claims and the directories, ordered by name.
+func (c *Catalog) Data() []*Entry { return c.Entries[1:] }
 
 // Find returns the entry with a name, or nil.
 func (c *Catalog) Find(name string) *Entry {

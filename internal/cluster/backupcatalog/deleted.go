@@ -42,7 +42,7 @@ func (c *Catalog) CheckShare(namespace string) error {
 // isDeleted reports whether the volume of a series is no longer backed up in any series.
 func (c *Catalog) isDeleted(e *Entry) bool {
 	continues := func(other *Entry) bool { return other.VolumeUID == e.VolumeUID && other.Current() }
-	return !e.Current() && !slices.ContainsFunc(c.Claims(), continues)
+	return !e.Current() && !slices.ContainsFunc(c.Data(), continues)
 }
 
 // ForgetDue reports whether a series is to be removed because its claim is created again and again. The first
@@ -50,7 +50,7 @@ func (c *Catalog) isDeleted(e *Entry) bool {
 // An editor can create later claims at will, so they never displace data that an administrator has chosen, or
 // far more data than they have. CheckShare limits what stays.
 func (c *Catalog) ForgetDue(e *Entry, now time.Time) bool {
-	if e.Current() || e.Created.IsZero() || !c.Settings.Retention {
+	if e.Current() || e.Claim == nil || e.Created.IsZero() || !c.Settings.Retention {
 		return false
 	}
 	if e.Forget.Failures > 0 && !e.Forget.retryDue(time.Hour, now) {
@@ -72,7 +72,7 @@ func (c *Catalog) ForgetDue(e *Entry, now time.Time) bool {
 
 // isChosen reports whether any series of the volume of e has recorded chosen data.
 func (c *Catalog) isChosen(e *Entry) bool {
-	return slices.ContainsFunc(c.Claims(), func(other *Entry) bool { return other.VolumeUID == e.VolumeUID && other.Chosen })
+	return slices.ContainsFunc(c.Data(), func(other *Entry) bool { return other.VolumeUID == e.VolumeUID && other.Chosen })
 }
 
 // mayDisplace reports whether s has a good backup that is not far smaller than any backup of former. Backups
@@ -109,7 +109,7 @@ func (c *Catalog) namesakes(e *Entry) (earlier, later int) {
 
 // isBeingRestored reports whether a volume is waiting for a backup of a series.
 func (c *Catalog) isBeingRestored(source *Entry) bool {
-	return slices.ContainsFunc(c.Claims(), func(e *Entry) bool {
+	return slices.ContainsFunc(c.Data(), func(e *Entry) bool {
 		return e.Volume != nil && claims.Arriving(e.Volume) != "" && claims.TransferOf(e.Volume).Series == source.Name
 	})
 }

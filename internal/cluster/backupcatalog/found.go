@@ -10,7 +10,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/points"
 )
 
-// Found is a backup of a claim that the repository has now.
+// Found is a backup of a claim or a directory that the repository has now.
 type Found struct {
 	Series     Series
 	Generation Generation
@@ -39,14 +39,12 @@ type Namespace struct {
 	Unserved []string
 }
 
-// Copy returns a generation of a claim's series as a part of a restore point.
+// Copy returns a generation of a claim or a directory as a part of a restore point.
 func (s *Series) Copy(g Generation) points.Copy {
 	c := points.Copy{
 		ID:           g.ID,
-		Namespace:    s.Claim.Namespace,
+		Namespace:    s.Namespace(),
 		NamespaceUID: s.NamespaceUID,
-		Claim:        s.Claim.Name,
-		ClaimUID:     s.Claim.UID,
 		Chosen:       s.Chosen,
 		Form:         points.Backup,
 		Reason:       g.Reason(),
@@ -56,9 +54,15 @@ func (s *Series) Copy(g Generation) points.Copy {
 		Descent:      claims.Descent{Generation: g.Stamp},
 		Images:       g.Images,
 		Bytes:        g.Bytes,
-		Capacity:     claims.Bytes(s.Claim.Spec.Resources.Requests.Storage()),
 		Inconsistent: !g.Consistent,
 		Unrecorded:   g.Found,
+	}
+	if s.Directory != nil {
+		c.Directory = s.Directory.Path
+	} else {
+		c.Claim = s.Claim.Name
+		c.ClaimUID = s.Claim.UID
+		c.Capacity = claims.Bytes(s.Claim.Spec.Resources.Requests.Storage())
 	}
 	if !g.Due.IsZero() {
 		c.Batch = g.Due.UTC().Format(time.RFC3339)

@@ -1,5 +1,5 @@
 // Package backupcatalog is the catalog of the scheduled backups. A series is one restic repository, with the
-// generations of one volume or of the cluster's state. The catalog is stored in the Raft state beside the
+// generations of one volume, one directory or the cluster's state. The catalog is stored in the Raft state beside the
 // objects, so it is itself a part of each backup of the state. The package also has the rules for when tasks
 // are due, and which generations stay.
 package backupcatalog
@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/base/seal"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // The resources of the records. No API serves them.
@@ -77,9 +78,11 @@ type Series struct {
 	Name      string    `json:"name"`
 	VolumeUID types.UID `json:"volumeUID,omitempty"`
 	// Claim has what is needed to create the claim again, and Node is where its data were. Claim is nil for
-	// the state.
+	// the state and for a directory.
 	Claim *corev1.PersistentVolumeClaim `json:"claim,omitempty"`
 	Node  string                        `json:"node,omitempty"`
+	// Directory is set for a directory of Node. VolumeUID is then a hash of the namespace's UID, the node and the path.
+	Directory *Directory `json:"directory,omitempty"`
 	// NamespaceUID tells the claim's namespace from others that have had its name.
 	NamespaceUID types.UID `json:"namespaceUID,omitempty"`
 	// Created is when the volume was created.
@@ -106,12 +109,43 @@ type Series struct {
 	Forget      Task         `json:"forget,omitzero"`
 }
 
+// IsState reports whether the series has the cluster's state.
+func (s *Series) IsState() bool { return s.Claim == nil && s.Directory == nil }
+
+// Namespace returns the namespace of the claim or the directory, or "" for the state.
+func (s *Series) Namespace() string {
+	switch {
+	case s.Claim != nil:
+		return s.Claim.Namespace
+	case s.Directory != nil:
+		return s.Directory.Namespace
+	default:
+		return ""
+	}
+}
+
+// DataName returns the name of the claim, the directory as NODE:PATH, or "" for the state.
+func (s *Series) DataName() string {
+	switch {
+	case s.Claim != nil:
+		return s.Claim.Name
+	case s.Directory != nil:
+		return hostdirs.Directory{Node: s.Node, Path: s.Directory.Path}.String()
+	default:
+		return ""
+	}
+}
+
 // Subject names what the series backs up.
 func (s *Series) Subject() string {
-	if s.Claim == nil {
+	switch {
+	case s.Claim != nil:
+		return "claim " + s.Claim.Namespace + "/" + s.Claim.Name
+	case s.Directory != nil:
+		return "directory " + s.DataName()
+	default:
 		return "the cluster's state"
 	}
-	return "claim " + s.Claim.Namespace + "/" + s.Claim.Name
 }
 
 // Task is the state of recurring work on a series.

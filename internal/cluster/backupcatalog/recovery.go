@@ -7,8 +7,10 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/restic"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // Recovery is the remaining work after the cluster was restored from its repository.
@@ -21,12 +23,32 @@ type Recovery struct {
 	BackedUp []string `json:"saved"`
 	// Volumes names the volumes whose data may be lost.
 	Volumes []string `json:"volumes"`
+	// Directories has the directories for which no restore has been stored yet.
+	Directories []LostDirectory `json:"directories,omitempty"`
 	// At is the time that the user asked for, or zero.
 	At time.Time `json:"at,omitzero"`
 }
 
-// Remaining returns the number of nodes and volumes that the recovery is waiting for.
-func (r Recovery) Remaining() int { return len(r.Awaited) + len(r.Volumes) }
+// LostDirectory is a directory whose data may have been lost with the former cluster.
+type LostDirectory struct {
+	Series    string `json:"series"`
+	Namespace string `json:"namespace"`
+	// Directory is the fence. It names its node only if each of several nodes has its own directory. Otherwise the pods may go to any node.
+	hostdirs.Directory
+}
+
+// Fences returns the directories on which no pod of a namespace may start yet.
+func (r Recovery) Fences(namespace string) (fences []hostdirs.Directory) {
+	for _, lost := range r.Directories {
+		if lost.Namespace == namespace {
+			fences = append(fences, lost.Directory)
+		}
+	}
+	return fences
+}
+
+// Remaining returns the number of nodes, volumes and directories that the recovery is waiting for.
+func (r Recovery) Remaining() int { return len(r.Awaited) + len(r.Volumes) + len(r.Directories) }
 
 // Recovering reports whether the data of a series' volume may have been lost with the former cluster.
 func (c *Catalog) Recovering(e *Entry) bool {
@@ -56,6 +78,13 @@ func Restored(
 	nodes := namesOf(s, "nodes")
 	volumes := namesOf(s, "persistentvolumes")
 	recovery := Recovery{Nodes: nodes, Awaited: nodes, BackedUp: volumes, Volumes: volumes, At: at}
+	if recovery.Directories, err = lostDirectories(s); err != nil {
+		return store.Command{}, err
+	}
+	fences, err := recovery.fenceNamespaces(s)
+	if err != nil {
+		return store.Command{}, err
+	}
 	putRecovery, err := record.Put(RecoveryKey, recovery, store.Cond{})
 	if err != nil {
 		return store.Command{}, err
@@ -64,7 +93,49 @@ func Restored(
 	if err != nil {
 		return store.Command{}, err
 	}
-	return store.Command{Changes: append(series, putConfig, putRecovery)}, nil
+	return store.Command{Changes: append(slices.Concat(series, fences), putConfig, putRecovery)}, nil
+}
+
+// lostDirectories returns the directories of a state, and those that its own recovery has not brought back.
+func lostDirectories(s *store.Snapshot) (all []LostDirectory, err error) {
+	c, err := Load(s)
+	if c == nil || err != nil {
+		return nil, err
+	}
+	if c.Recovery != nil {
+		all = c.Recovery.Directories
+	}
+	current := filter.Slice(c.Directories(), (*Entry).Current)
+	for _, e := range current {
+		lost := LostDirectory{Series: e.Name, Namespace: e.Namespace(), Directory: hostdirs.Directory{Path: e.Directory.Path}}
+		onOtherNode := func(other *Entry) bool {
+			return other != e && other.Namespace() == lost.Namespace && other.Directory.Path == lost.Path
+		}
+		if slices.ContainsFunc(current, onOtherNode) {
+			lost.Node = e.Node
+		}
+		if !slices.Contains(all, lost) {
+			all = append(all, lost)
+		}
+	}
+	return all, nil
+}
+
+// fenceNamespaces returns the changes that put the fences in place before any node gets a pod.
+func (r Recovery) fenceNamespaces(s *store.Snapshot) (changes []store.Change, err error) {
+	kind, _ := s.Codec().Kinds().ByKey("namespaces")
+	for _, name := range namesOf(s, "namespaces") {
+		fenced := hostdirs.WithFences(namespaceOf(s, name), r.Fences(name))
+		if fenced == nil {
+			continue
+		}
+		stored, err := kind.Record(fenced)
+		if err != nil {
+			return nil, err
+		}
+		changes = append(changes, store.Change{Op: store.Put, Key: stored.Key, Record: stored})
+	}
+	return changes, nil
 }
 
 // restoredSeries returns the changes that allow for what the former cluster has done to the repositories after it saved its state.

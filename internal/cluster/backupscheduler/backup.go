@@ -4,48 +4,72 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
-// backupVolumes backs up volumes of one node together, and records the result of each.
-func (v view) backupVolumes(ctx context.Context, group []*backupcatalog.Entry) error {
-	lineage, _ := v.Lineage(v.snap) // without the key, a backup only lacks its images
-	occasion := group[0].Occasion(v.now)
+// backupVolumes backs up groups of volumes of one node, each as of one moment, and records the result of each volume.
+func (v view) backupVolumes(ctx context.Context, groups ...[]*backupcatalog.Entry) error {
 	var errs []error
-	var ready []*backupcatalog.Entry
+	ready := make([][]*backupcatalog.Entry, len(groups))
 	j := job.Job{Kind: job.Backup}
-	for _, e := range group {
-		prepared, err := v.prepareVolume(ctx, e)
-		if err != nil {
-			errs = append(errs, v.finishBackup(ctx, e, job.Result{}, backupcatalog.Generation{}, err))
-			continue
+	for i, group := range groups {
+		for _, e := range group {
+			prepared, err := v.prepareVolume(ctx, e)
+			if err != nil {
+				errs = append(errs, v.finishBackup(ctx, e, job.Result{}, backupcatalog.Generation{}, err))
+				continue
+			}
+			v.reportIgnored(e)
+			ready[i] = append(ready[i], prepared)
+			volume := v.volume(e.Volume, prepared, "")
+			volume.Group = int32(i)
+			j.Volumes = append(j.Volumes, volume)
 		}
-		v.reportIgnored(e)
-		ready = append(ready, prepared)
-		j.Volumes = append(j.Volumes, v.volume(e.Volume, prepared, ""))
 	}
-	if len(ready) == 0 {
+	if len(j.Volumes) == 0 {
 		return errors.Join(errs...)
 	}
-	node := ready[0].Node
-	results := job.Together(v.send(ctx, node, j), len(group))
+	node := groups[0][0].Node
+	results := v.send(ctx, node, j)
 	took := v.clock().Sub(v.now)
-	for i, r := range results {
-		age := min(max(r.Age, 0), took) // a node cannot date its backup outside the job
-		stamp, _ := claims.StampOf(lineage.Key, ready[i].Volume)
-		g := backupcatalog.Generation{Time: v.now.Add(took - age), Occasion: occasion, Stamp: stamp.Generation, Images: stamp.Images}
-		errs = append(errs, v.finishBackup(ctx, ready[i], r, g, failure(node, r)))
+	for i, group := range ready {
+		for k, r := range job.Together(results[:len(group)], len(groups[i])) {
+			age := min(max(r.Age, 0), took) // a node cannot date its backup outside the job
+			g := v.describeData(group[k])
+			g.Time = v.now.Add(took - age)
+			g.Occasion = groups[i][0].Occasion(v.now)
+			errs = append(errs, v.finishBackup(ctx, group[k], r, g, failure(node, r)))
+		}
+		results = results[len(group):]
 	}
 	return errors.Join(errs...)
+}
+
+// describeData returns what a generation says about the present data of a series.
+func (v view) describeData(e *backupcatalog.Entry) backupcatalog.Generation {
+	if e.Directory != nil {
+		return backupcatalog.Generation{Images: hostdirs.ImagesOfPods(e.Directory.Path, e.LocalPods())}
+	}
+	lineage, _ := v.Lineage(v.snap) // without the key, a backup only lacks its images
+	stamp, _ := claims.StampOf(lineage.Key, e.Volume)
+	return backupcatalog.Generation{Stamp: stamp.Generation, Images: stamp.Images}
 }
 
 // prepareVolume is prepare for a volume that has to be fit for a backup.
 func (v view) prepareVolume(ctx context.Context, e *backupcatalog.Entry) (*backupcatalog.Entry, error) {
 	switch {
+	case e.Fenced:
+		return nil, errors.New("it is being restored")
+	case e.Directory != nil && e.Current():
+		return v.prepare(ctx, e)
+	case e.Directory != nil:
+		return nil, errors.New("no pod names it for backups")
 	case e.Volume == nil:
 		return nil, errors.New("the claim was deleted")
 	case !v.settled(e):
@@ -59,17 +83,17 @@ func (v view) prepareVolume(ctx context.Context, e *backupcatalog.Entry) (*backu
 	return v.prepare(ctx, e)
 }
 
-// backupGroup is backupVolumes as a task. It records a withdrawal, which would otherwise let a user start
+// backupGroups is backupVolumes as a task. It records a withdrawal, which would otherwise let a user start
 // the upload over and over.
-func (v view) backupGroup(ctx context.Context, group []*backupcatalog.Entry) error {
-	err := v.backupVolumes(ctx, group)
+func (v view) backupGroups(ctx context.Context, groups [][]*backupcatalog.Entry) error {
+	err := v.backupVolumes(ctx, groups...)
 	if !errors.Is(context.Cause(ctx), errObsolete) {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	now := v.clock().Truncate(time.Second)
-	for _, e := range group {
+	for _, e := range slices.Concat(groups...) {
 		err = errors.Join(err, v.update(ctx, e, func(s *backupcatalog.Series) { s.Withdrawn = now }))
 	}
 	return err
@@ -90,6 +114,9 @@ func (v view) finishBackup(
 		if failed != nil || r.Snapshot.ID == "" {
 			s.Backup.Finish(e.Backup, v.now, r.Note, failed)
 			return
+		}
+		if d := e.Directory; d != nil {
+			s.Directory = &backupcatalog.Directory{Namespace: d.Namespace, Path: d.Path, Mount: hostdirs.MountOf(d.Path, r.Mount)}
 		}
 		g.ID = r.Snapshot.ID
 		g.Time = g.Time.Truncate(time.Second)

@@ -41,11 +41,14 @@ func (v view) tryRestore(ctx context.Context, e *backupcatalog.Entry) (note stri
 		}
 	}
 	switch {
-	case e.Volume != nil:
+	case e.Current() && !e.IsState():
 		j := job.Job{Kind: job.Drill, Volumes: []job.Volume{v.volume(e.Volume, e, g.ID)}}
+		if d := j.Volumes[0].Directory; d != nil {
+			d.Bytes = g.Bytes
+		}
 		r := v.send(ctx, e.Node, j)[0]
 		return r.Note, failure(e.Node, r)
-	case e.Claim != nil: // the series has ended, so it has no node
+	case !e.IsState(): // the series has ended, so it has no node
 		return "read back and compared with its checksums", repo.Check(ctx)
 	default:
 		err = repo.Dump(ctx, g.ID, "/"+stateFile, func(state io.Reader) (err error) {
@@ -59,7 +62,7 @@ func (v view) tryRestore(ctx context.Context, e *backupcatalog.Entry) (note stri
 // checkPassphrase returns an error unless a user's restic would open the repository that was recorded.
 func (v view) checkPassphrase(ctx context.Context, e *backupcatalog.Entry) error {
 	recorded := e.RepositoryID
-	if e.Claim == nil {
+	if e.IsState() {
 		recorded = v.ID
 	}
 	id, err := v.withPassphrase(e.Name).ID(ctx)

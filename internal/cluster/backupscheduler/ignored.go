@@ -15,6 +15,9 @@ import (
 // reportIgnored records an Event for each annotation of another backup tool on a claim, its namespace or its
 // pods. The API warns of them too, but a GitOps tool does not show that.
 func (v view) reportIgnored(e *backupcatalog.Entry) {
+	if e.Claim == nil {
+		return
+	}
 	warnings := podspec.BackupWarnings(&e.Claim.ObjectMeta)
 	if namespace, ok := v.snap.Lookup(api.Key{Resource: "namespaces", Name: e.Claim.Namespace}).(*corev1.Namespace); ok {
 		warnings = append(warnings, podspec.BackupWarnings(&namespace.ObjectMeta)...)

@@ -23,15 +23,19 @@ func (v view) send(ctx context.Context, node string, j job.Job) []job.Result {
 	return results
 }
 
-// volume describes a volume and a series to a node.
+// volume describes a volume and a series to a node. object is nil for a directory.
 func (v view) volume(object *corev1.PersistentVolume, e *backupcatalog.Entry, snapshot string) job.Volume {
-	return job.Volume{
+	volume := job.Volume{
 		Object:     object,
 		Repository: e.Name,
 		Password:   v.Password(e.Name),
 		KeyID:      e.KeyID,
 		Snapshot:   snapshot,
 	}
+	if d := e.Directory; d != nil {
+		volume.Directory = &job.Directory{Namespace: d.Namespace, Path: d.Path, Mount: d.Mount}
+	}
+	return volume
 }
 
 // failure returns the error in a node's result, or nil.

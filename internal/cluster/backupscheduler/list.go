@@ -25,7 +25,7 @@ func (a *Scheduler) ListBackups(
 	if v.Catalog == nil {
 		return &wherryv1.ListBackupsResponse{}, nil
 	}
-	resp := &wherryv1.ListBackupsResponse{Address: v.Location.Address}
+	resp := &wherryv1.ListBackupsResponse{Address: v.Location.Address, OmittedPaths: backupcatalog.Omitted(v.snap, "")}
 	for _, e := range v.Entries {
 		resp.Series = append(resp.Series, describeSeries(v, e))
 	}
@@ -40,11 +40,13 @@ func describeSeries(v view, e *backupcatalog.Entry) *wherryv1.BackupSeries {
 		NextBackupTime: prototime.Stamp(e.NextBackup(v.now)),
 		LastDrillTime:  prototime.Stamp(e.Drill.Succeeded),
 	}
-	if e.Claim != nil {
-		s.Namespace = e.Claim.Namespace
-		s.Claim = e.Claim.Name
+	s.Namespace = e.Namespace()
+	if e.Directory != nil {
+		s.Directory = e.DataName()
+	} else {
+		s.Claim = e.DataName()
 	}
-	if e.Volume != nil && backupcatalog.Awaited(v.snap, e.Node) {
+	if e.Current() && backupcatalog.Awaited(v.snap, e.Node) {
 		s.Problems = append(s.Problems, fmt.Sprintf("%s waits for node %s: join a machine, or run "+
 			"`wherry cluster nodes remove %[2]s` to restore it on the present nodes", e.Subject(), e.Node))
 	}

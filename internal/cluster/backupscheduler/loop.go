@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -89,7 +90,7 @@ func (a *Scheduler) Run(ctx context.Context) error {
 		default:
 			sent = sent.send(v)
 			timer := time.AfterFunc(next, stop)
-			v.await(waiting, backupcatalog.ConfigResource, backupcatalog.Resource, "persistentvolumes")
+			v.await(waiting, backupcatalog.ConfigResource, backupcatalog.Resource, restorerecord.Resource, "persistentvolumes")
 			timer.Stop()
 		}
 		stop()

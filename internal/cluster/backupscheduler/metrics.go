@@ -1,12 +1,10 @@
 package backupscheduler
 
 import (
-	"cmp"
 	"context"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
@@ -23,14 +21,14 @@ func Register(r *prometheus.Registry, state store.Reader) {
 			}
 			for _, e := range c.Entries {
 				if e.Current() && !e.OptedOut() {
-					claim := cmp.Or(e.Claim, &corev1.PersistentVolumeClaim{})
-					emit(float64(max(value(c, e), 0)), claim.Namespace, claim.Name)
+					emit(float64(max(value(c, e), 0)), e.Namespace(), e.DataName())
 				}
 			}
 		})
 	}
 	gauge(telemetry.Gauge("wherry_backup_last_success_timestamp_seconds", "namespace persistentvolumeclaim",
-		"Unix time of the last consistent backup of a claim or, with empty labels, of the state; 0 if there was none."),
+		"Unix time of the last consistent backup of a claim, of a directory as NODE:PATH or, with empty labels, of the state; "+
+			"0 if there was none."),
 		func(_ *backupcatalog.Catalog, e *backupcatalog.Entry) int64 { return e.Backup.Succeeded.Unix() })
 	gauge(telemetry.Gauge("wherry_restore_drill_last_success_timestamp_seconds", "namespace persistentvolumeclaim",
 		"Unix time of the last successful drill of a claim or of the state; 0 if there was none."),

@@ -39,7 +39,7 @@ func (v view) withPassphrase(name string) identifiable {
 
 // withOwnKey returns the repository of a series, opened by the password that opens no other.
 func (v view) withOwnKey(e *backupcatalog.Entry) repository {
-	if e.Claim == nil {
+	if e.IsState() {
 		return v.stateRepository()
 	}
 	return v.open(e.Name, v.Password(e.Name), e.KeyID)

@@ -11,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // stateDelay is how long after the start of a volume's backup the state follows at the earliest, which spares
@@ -32,6 +33,8 @@ func plan(v view) []task {
 		switch {
 		case e.Forget.Pending(), neverCreated, v.ForgetDue(e, v.now):
 			tasks = append(tasks, seriesTask("forget", e, v.forget))
+		case e.Directory != nil && !e.Stored:
+			tasks = append(tasks, seriesTask("register", e, v.register))
 		case e.Drill.Pending(), e.DrillDue(v.now) && v.settled(e):
 			tasks = append(tasks, drillTask(v, e))
 		case v.Settings.Retention && e.RetentionDue(v.now) && v.settled(e):
@@ -55,7 +58,7 @@ func seriesTask(
 // drillTask returns the drill of a series. Each node has its own turn, since a node can stall a job for good.
 func drillTask(v view, e *backupcatalog.Entry) task {
 	t := seriesTask("drill", e, v.drill)
-	if e.Volume != nil {
+	if e.Current() && !e.IsState() {
 		t.needs = []string{"drill on " + e.Node, e.Name}
 	}
 	return t
@@ -63,7 +66,7 @@ func drillTask(v view, e *backupcatalog.Entry) task {
 
 // hasUnlistedBackups reports whether volumes have backups that no backup of the state lists.
 func hasUnlistedBackups(v view) bool {
-	return slices.ContainsFunc(v.Claims(), func(e *backupcatalog.Entry) bool {
+	return slices.ContainsFunc(v.Data(), func(e *backupcatalog.Entry) bool {
 		if len(e.Generations) == 0 {
 			return false
 		}
@@ -75,30 +78,29 @@ func hasUnlistedBackups(v view) bool {
 // settled reports whether the data of a series are where the cluster expects them.
 func (v view) settled(e *backupcatalog.Entry) bool {
 	if e.Volume == nil {
-		return true
+		return !e.Fenced
 	}
 	return claims.Arriving(e.Volume) == "" && !v.Recovering(e)
 }
 
-// planBackups returns a task for each group of volumes of which one is due, the longest waiting first.
+// planBackups returns a task for the due backups of each namespace on each node, the longest waiting first.
 func planBackups(v view) []task {
-	entries := slices.Clone(v.Claims())
+	entries := slices.Clone(v.Data())
 	slices.SortStableFunc(entries, func(a, b *backupcatalog.Entry) int {
 		return a.Backup.Tried.Compare(b.Backup.Tried)
 	})
 	var tasks []task
 	planned := map[*backupcatalog.Entry]bool{}
 	for _, e := range entries {
-		scheduled := e.BackupDue(v.now) && v.settled(e) // unsettled data must not become the newest backup unasked
-		due := e.Backup.Pending() || scheduled
-		if !due || planned[e] {
+		if planned[e] {
 			continue
 		}
-		group := groupOf(v, e)
-		if !e.Backup.Pending() && !backupcatalog.GroupMayStart(group, v.now) {
+		groups := groupsWith(v, e)
+		group := slices.Concat(groups...)
+		if len(group) == 0 {
 			continue
 		}
-		needs := []string{"backup of " + e.Claim.Namespace + " on " + e.Node}
+		needs := []string{"backup of " + e.Namespace() + " on " + e.Node}
 		for _, member := range group {
 			planned[member] = true
 			needs = append(needs, member.Name)
@@ -107,11 +109,54 @@ func planBackups(v view) []task {
 			id:       "backup " + e.Name,
 			node:     e.Node,
 			needs:    needs,
-			run:      func(ctx context.Context) error { return v.backupGroup(ctx, group) },
+			run:      func(ctx context.Context) error { return v.backupGroups(ctx, groups) },
 			obsolete: func(later view) bool { return withdrawn(group, later) },
 		})
 	}
 	return tasks
+}
+
+// groupsWith returns the groups that are due in the namespace and on the node of first, or nil if the group of first is not due.
+func groupsWith(v view, first *backupcatalog.Entry) (groups [][]*backupcatalog.Entry) {
+	all := dueGroup(v, first)
+	if len(all) == 0 {
+		return nil
+	}
+	groups = append(groups, slices.Clone(all))
+	for _, e := range v.Data() {
+		if !areNeighbors(first, e) || e.Backup.Pending() != first.Backup.Pending() || slices.Contains(all, e) {
+			continue
+		}
+		group := slices.DeleteFunc(dueGroup(v, e), func(member *backupcatalog.Entry) bool { return slices.Contains(all, member) })
+		if len(group) > 0 {
+			groups = append(groups, group)
+			all = append(all, group...)
+		}
+	}
+	// The database that knows the files of a directory mostly runs in another pod.
+	if slices.ContainsFunc(all, func(e *backupcatalog.Entry) bool { return e.Directory != nil }) {
+		return [][]*backupcatalog.Entry{all}
+	}
+	return groups
+}
+
+// dueGroup returns the group of e if a backup of e is due, and otherwise nil.
+func dueGroup(v view, e *backupcatalog.Entry) []*backupcatalog.Entry {
+	if e.Backup.Pending() {
+		return groupOf(v, e)
+	}
+	if !e.BackupDue(v.now) || !v.settled(e) { // unsettled data must not become the newest backup unasked
+		return nil
+	}
+	if group := groupOf(v, e); backupcatalog.GroupMayStart(group, v.now) {
+		return group
+	}
+	return nil
+}
+
+// areNeighbors reports whether two current series are of the same namespace and node.
+func areNeighbors(a, b *backupcatalog.Entry) bool {
+	return a.Current() && b.Current() && a.Node == b.Node && a.Namespace() == b.Namespace()
 }
 
 // withdrawn reports whether a claim of a group has been deleted or has opted out since the group was planned.
@@ -136,15 +181,14 @@ func withdrawn(group []*backupcatalog.Entry, later view) bool {
 // groupOf returns the volumes that are backed up together with first, because pods use them together.
 func groupOf(v view, first *backupcatalog.Entry) []*backupcatalog.Entry {
 	group := []*backupcatalog.Entry{first}
-	if first.Volume == nil {
+	if !first.Current() {
 		return group
 	}
-	pods := activePods(v.snap, first.Node, first.Claim.Namespace)
+	pods := activePods(v.snap, first.Node, first.Namespace())
 	for i := 0; i < len(group); i++ {
-		for _, e := range v.Claims() {
-			onSameNode := e.Volume != nil && e.Node == first.Node
-			eligible := onSameNode && !e.OptedOut() && v.settled(e)
-			if eligible && !slices.Contains(group, e) && usedTogether(pods, e.Volume, group[i].Volume) {
+		for _, e := range v.Data() {
+			eligible := areNeighbors(first, e) && !e.OptedOut() && v.settled(e)
+			if eligible && !slices.Contains(group, e) && usedTogether(pods, e, group[i]) {
 				group = append(group, e)
 			}
 		}
@@ -152,10 +196,17 @@ func groupOf(v view, first *backupcatalog.Entry) []*backupcatalog.Entry {
 	return group
 }
 
-func usedTogether(pods []*corev1.Pod, a, b *corev1.PersistentVolume) bool {
+func usedTogether(pods []*corev1.Pod, a, b *backupcatalog.Entry) bool {
 	return slices.ContainsFunc(pods, func(p *corev1.Pod) bool {
-		return claims.Uses(p, a) && claims.Uses(p, b)
+		return uses(p, a) && uses(p, b)
 	})
+}
+
+func uses(p *corev1.Pod, e *backupcatalog.Entry) bool {
+	if e.Directory != nil {
+		return hostdirs.Writes(&p.Spec, e.Directory.Path)
+	}
+	return claims.Uses(p, e.Volume)
 }
 
 // activePods returns the readable pods of a namespace on a node that have not ended.

@@ -13,7 +13,7 @@ import (
 // dead task.
 func (v view) prepare(ctx context.Context, e *backupcatalog.Entry) (*backupcatalog.Entry, error) {
 	switch {
-	case e.Claim != nil && e.KeyID == "":
+	case !e.IsState() && e.KeyID == "":
 		return v.createRepository(ctx, e)
 	case e.Locked:
 		return v.removeLocks(ctx, e)
@@ -60,7 +60,7 @@ func (v view) openOrCreate(ctx context.Context, e *backupcatalog.Entry) (restic.
 // abandon closes a series whose repository is unusable, so that the next attempt takes another name.
 func (v view) abandon(ctx context.Context, e *backupcatalog.Entry) error {
 	abandoned := 0
-	for _, other := range v.Claims() {
+	for _, other := range v.Data() {
 		if other.VolumeUID == e.VolumeUID && other.Closed && other.KeyID == "" {
 			abandoned++
 		}

@@ -57,6 +57,16 @@ func (v view) recover(ctx context.Context) error {
 			errs = append(errs, err)
 		}
 	}
+	for _, lost := range v.Recovery.Directories {
+		err := r.recoverDirectory(ctx, lost)
+		if err != nil {
+			next.Directories = append(next.Directories, lost)
+		}
+		if err != nil && !errors.Is(err, errWaiting) {
+			v.Event(eventObject(v.Find(lost.Series)), corev1.EventTypeWarning, "RestoreFailed", err.Error())
+			errs = append(errs, err)
+		}
+	}
 	if next.Remaining() == 0 {
 		return record.Delete(ctx, v.Store, backupcatalog.RecoveryKey)
 	}
@@ -194,11 +204,7 @@ func (r *recovery) hasData(ctx context.Context, e *backupcatalog.Entry, node str
 // requestRestore marks a volume to be restored on a node from its newest backup. An unused volume without
 // backups only moves there.
 func (r *recovery) requestRestore(ctx context.Context, e *backupcatalog.Entry, node string) error {
-	sameVolume := func(other *backupcatalog.Entry) bool { return other.VolumeUID == e.VolumeUID }
-	c, err := r.choose(ctx, r.Recovery.At, "", sameVolume)
-	for _, warning := range c.suspicions() {
-		r.Event(e.Claim, corev1.EventTypeWarning, "BackupSuspect", warning)
-	}
+	c, err := r.chooseFor(ctx, e)
 	request := claims.Transfer{Kind: claims.Move}
 	switch {
 	case err == nil:
@@ -222,4 +228,14 @@ func (r *recovery) requestRestore(ctx context.Context, e *backupcatalog.Entry, n
 	}
 	_, err = r.Writer.Update(ctx, volume)
 	return err
+}
+
+// chooseFor returns the backup to recover, and records an Event for each suspicion.
+func (r *recovery) chooseFor(ctx context.Context, e *backupcatalog.Entry) (choice, error) {
+	sameVolume := func(other *backupcatalog.Entry) bool { return other.VolumeUID == e.VolumeUID }
+	c, err := r.choose(ctx, r.Recovery.At, "", sameVolume)
+	for _, warning := range c.suspicions() {
+		r.Event(eventObject(e), corev1.EventTypeWarning, "BackupSuspect", warning)
+	}
+	return c, err
 }

@@ -35,10 +35,13 @@ func (r reminders) send(v view) reminders {
 	return present
 }
 
-// eventObject returns the object that gets the Events of a series: its claim, or the cluster's settings.
+// eventObject returns the object that gets the Events of a series: its claim, a pod of its directory, or the cluster's settings.
 func eventObject(e *backupcatalog.Entry) api.Object {
 	if e.Claim != nil {
 		return e.Claim
+	}
+	if pods := e.LocalPods(); len(pods) > 0 {
+		return pods[0]
 	}
 	meta := metav1.ObjectMeta{Namespace: settings.Key.Namespace, Name: settings.Key.Name}
 	return &corev1.ConfigMap{ObjectMeta: meta}

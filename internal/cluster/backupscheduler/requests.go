@@ -134,7 +134,7 @@ func planRequests(v view, kind wherryv1.BackupTask, names []string) ([]request, 
 // addRequest notes a request in a series. The state's series can be neither closed nor forgotten.
 func addRequest(s *backupcatalog.Series, kind wherryv1.BackupTask, now time.Time) (request, error) {
 	r := request{kind: kind, series: s.Name, subject: s.Subject()}
-	isState := s.Claim == nil
+	isState := s.IsState()
 	if kind == wherryv1.BackupTask_BACKUP_TASK_CLOSE && !isState {
 		s.Closed = true
 		return r, nil

@@ -53,6 +53,9 @@ type Scheduler struct {
 	Drill func(ctx context.Context, state io.Reader) (string, error)
 	// Lineage returns the key that verifies the stamps of volumes.
 	Lineage func(*store.Snapshot) (points.Lineage, error)
+	// Rewound is cluster.Rewound. Self is the user of the restores that the recovery stores.
+	Rewound func(*store.Snapshot) uint64
+	Self    api.User
 	// Keyring returns the sealer for the keys of a backup.
 	Keyring func([]seal.Key) store.Sealer
 	// Identify authenticates a caller.

@@ -13,13 +13,14 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 )
 
-// FindBackup checks that the repository has the backup of a claim with an ID. An empty ID stands for the newest backup.
+// FindBackup checks that the repository has the backup with an ID, of a claim or of a directory as NODE:PATH.
+// An empty ID stands for the newest backup.
 func (a *Scheduler) FindBackup(ctx context.Context, namespace, claim, id string) (backupcatalog.Found, error) {
 	v, err := a.current(ctx)
 	if err != nil {
 		return backupcatalog.Found{}, err
 	}
-	ofClaim := func(e *backupcatalog.Entry) bool { return e.Claim.Namespace == namespace && e.Claim.Name == claim }
+	ofClaim := func(e *backupcatalog.Entry) bool { return e.Namespace() == namespace && e.DataName() == claim }
 	c, err := v.choose(ctx, time.Time{}, id, ofClaim)
 	if err != nil {
 		return backupcatalog.Found{}, err
@@ -61,7 +62,7 @@ func (c choice) suspicions() (warnings []string) {
 // newest up to a time. With ErrNotFound, the choice still has its suspicions.
 func (v view) choose(ctx context.Context, at time.Time, id string, match func(*backupcatalog.Entry) bool) (choice, error) {
 	var c choice
-	for _, e := range v.Claims() {
+	for _, e := range v.Data() {
 		endedEmpty := !e.Current() && len(e.Generations) == 0
 		if !match(e) || endedEmpty {
 			continue

@@ -41,10 +41,10 @@ func (s *Server) cancel(ctx context.Context, r *wherryv1.CancelRestoreRequest) (
 		return nil, err
 	}
 	var cancelled []*restorerecord.Restore
-	err = s.changeLog(ctx, r.GetNamespace(), r.GetValidateOnly(), func(log *restorerecord.Log) error {
+	err = restorerecord.Change(ctx, s.Store, r.GetNamespace(), r.GetValidateOnly(), func(log *restorerecord.Log) error {
 		cancelled = nil
 		for _, restore := range log.Restores {
-			concerned := wanted == nil || slices.ContainsFunc(restore.Claims(), wanted)
+			concerned := wanted == nil || slices.ContainsFunc(restore.Names(), wanted)
 			if restore.Closed() || !concerned {
 				continue
 			}
@@ -91,9 +91,9 @@ func describeCancelled(cancelled []*restorerecord.Restore) *wherryv1.CancelResto
 	for _, restore := range cancelled {
 		for _, step := range restore.Plan.Steps {
 			if step.Done {
-				resp.RestoredClaims = append(resp.RestoredClaims, step.Claim)
+				resp.RestoredClaims = append(resp.RestoredClaims, step.Name())
 			} else {
-				resp.UnrestoredClaims = append(resp.UnrestoredClaims, step.Claim)
+				resp.UnrestoredClaims = append(resp.UnrestoredClaims, step.Name())
 			}
 		}
 	}

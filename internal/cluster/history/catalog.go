@@ -90,7 +90,7 @@ func (c *catalog) history(subject api.Key) (points.History, error) {
 	if err != nil {
 		return points.History{}, err
 	}
-	h := points.History{Points: c.withObjectsAlone(c.withReplacedObjects(all)), Claims: map[string]types.UID{}}
+	h := points.History{Points: c.withObjectsAlone(c.withReplacedObjects(all)), Present: map[string]types.UID{}}
 	if c.present != nil {
 		h.Namespace = c.present.GetUID()
 		h.Predecessor, _ = c.restores.Predecessor(h.Namespace)
@@ -100,7 +100,14 @@ func (c *catalog) history(subject api.Key) (points.History, error) {
 		return points.History{}, err
 	}
 	for _, claim := range present {
-		h.Claims[claim.Name] = claim.UID
+		h.Present[claim.Name] = claim.UID
+	}
+	if c.backups != nil {
+		for _, e := range c.backups.Directories() {
+			if e.Current() && e.Namespace() == c.namespace {
+				h.Present[e.DataName()] = ""
+			}
+		}
 	}
 	h.Wanted, err = claimsOf(c.snap, subject)
 	return h, err
@@ -211,14 +218,14 @@ func (c *catalog) snapshots() ([]points.Copy, error) {
 	return copies, nil
 }
 
-// backedUp returns the backups of the namespace's claims, as the leaders have recorded them.
+// backedUp returns the backups of the namespace's claims and directories, as the leaders have recorded them.
 func (c *catalog) backedUp() []points.Copy {
 	if c.backups == nil {
 		return nil
 	}
 	var copies []points.Copy
-	for _, e := range c.backups.Claims() {
-		if e.Claim.Namespace != c.namespace {
+	for _, e := range c.backups.Data() {
+		if e.Namespace() != c.namespace {
 			continue
 		}
 		for _, g := range e.Generations {

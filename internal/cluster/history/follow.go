@@ -12,7 +12,9 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
+	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
@@ -125,16 +127,24 @@ func (f *follower) measure(ctx context.Context, steps []restorerecord.Step) (arr
 		case step.Copy.Form != points.Backup:
 			continue
 		case step.Done:
-			f.arrived[step.Claim] = step.Copy.Bytes
+			f.arrived[step.Name()] = step.Copy.Bytes
 		case due:
 			// The restore itself reports a node that does not answer.
-			if _, bytes, err := f.disks(f.namespace, nil).Measure(ctx, step.Target.Node, step.Target.Volume.Name); err == nil && bytes > 0 {
-				f.arrived[step.Claim] = min(bytes, step.Copy.Bytes)
+			if bytes, err := arrivedFor(ctx, f.disks(f.namespace, nil), step); err == nil && bytes > 0 {
+				f.arrived[step.Name()] = min(bytes, step.Copy.Bytes)
 			}
 			f.measured = time.Now()
 		}
-		arrived += f.arrived[step.Claim]
+		arrived += f.arrived[step.Name()]
 		total += step.Copy.Bytes
 	}
 	return arrived, total
+}
+
+func arrivedFor(ctx context.Context, disks volumedata.Disks, step restorerecord.Step) (int64, error) {
+	if step.Directory != nil {
+		return disks.Arrived(ctx, hostdirs.Directory{Node: step.Target.Node, Path: step.Directory.Path})
+	}
+	_, arrived, err := disks.Measure(ctx, step.Target.Node, step.Target.Volume.Name)
+	return arrived, err
 }

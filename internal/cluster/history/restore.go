@@ -3,7 +3,6 @@ package history
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/base/prototime"
@@ -33,8 +33,6 @@ const (
 	maxPointName = 512
 	// maxCalls limits the open calls of RestoreApplication on one member.
 	maxCalls = 64
-	// maxConflicts limits the attempts to change a log that the leader is changing.
-	maxConflicts = 20
 	// planTimeout limits the making of a plan.
 	planTimeout = 15 * time.Minute
 	// trashTimeout is how long a plan waits for the data of deleted claims to arrive in the trash.
@@ -80,7 +78,7 @@ func (s *Server) restore(
 		return apierr.TooManyRequests(fmt.Sprintf("a member serves %d restores at a time: end one call first", maxCalls), time.Second)
 	}
 	wanted := restorerecord.Restore{
-		ID:        rand.Text()[:8], // in capitals, so no namespace and no other point has this name
+		ID:        restorerecord.NewID(),
 		User:      user,
 		Request:   r.GetRequestId(),
 		Arguments: fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%#v", request))),
@@ -120,6 +118,13 @@ func parseRequest(r *wherryv1.RestoreApplicationRequest, subject api.Key) (resto
 		return request, apierr.BadField("target_claim", "must be the name of a claim, not %q", request.As)
 	case isBadName(request.Node):
 		return request, apierr.BadField("node", "must be the name of a node, not %q", request.Node)
+	case r.GetTargetPath() != "" && subject.Resource != restoreplan.DirectoryResource:
+		return request, apierr.BadField("target_path", "needs a directory as the subject")
+	case r.GetTargetPath() != "":
+		request.As = r.GetTargetPath()
+		if err := podspec.CheckDirectory(request.As); err != nil {
+			return request, apierr.BadField("target_path", "%v", err)
+		}
 	case request.As == subject.Name:
 		request.As = ""
 	}
@@ -147,7 +152,7 @@ func (s *Server) findOrBegin(
 	wanted.Began = time.Now()
 	wanted.Enter(restorerecord.Preparing, wanted.Began)
 	var result *restorerecord.Restore
-	err = s.changeLog(ctx, request.Namespace, r.GetValidateOnly(), func(log *restorerecord.Log) (err error) {
+	err = restorerecord.Change(ctx, s.Store, request.Namespace, r.GetValidateOnly(), func(log *restorerecord.Log) (err error) {
 		if result, err = earlier(log, wanted, false); result != nil || err != nil {
 			return err
 		}
@@ -183,22 +188,6 @@ func (s *Server) loadLog(ctx context.Context, namespace string, level store.Leve
 	return snap, log, err
 }
 
-// changeLog changes the log of a namespace, and retries on conflict.
-func (s *Server) changeLog(ctx context.Context, namespace string, dryRun bool, change func(*restorerecord.Log) error) error {
-	for conflicts := 0; ; conflicts++ {
-		_, log, err := s.loadLog(ctx, namespace, store.Linearizable)
-		if err != nil {
-			return err
-		}
-		if err := change(log); err != nil || dryRun || len(log.Restores) == 0 {
-			return err
-		}
-		if err := log.Save(ctx, s.Store); !errors.Is(err, apierr.ErrConflict) || conflicts == maxConflicts {
-			return err
-		}
-	}
-}
-
 // statusError returns an error as a gRPC client should get it.
 func statusError(err error, namespace string) error {
 	ambiguity, mustChoose := errors.AsType[*points.Ambiguity](err)
@@ -224,7 +213,7 @@ func summarize(p points.Point) string {
 		if c.Form != points.Backup {
 			place += " on " + c.Node
 		}
-		data = append(data, fmt.Sprintf("%s (%s, %s)", c.Claim, claims.FormatSize(c.Bytes), place))
+		data = append(data, fmt.Sprintf("%s (%s, %s)", c.Name(), claims.FormatSize(c.Bytes), place))
 	}
 	return messages.ShortenBytes(fmt.Sprintf("%s, %s: %s", age, p.Reason, cmp.Or(strings.Join(data, ", "), "only objects")), 160)
 }
@@ -237,6 +226,15 @@ func describePlan(p restorerecord.Plan) *wherryv1.RestorePlan {
 		Warnings:    p.Warnings,
 	}
 	for _, step := range p.Steps {
+		if step.Directory != nil {
+			described.Directories = append(described.Directories, &wherryv1.DirectoryRestore{
+				Path:         step.Directory.Path,
+				Copy:         describeCopy(step.Copy),
+				Node:         step.Target.Node,
+				ReplacesData: step.Target.Replaces,
+			})
+			continue
+		}
 		described.Claims = append(described.Claims, &wherryv1.ClaimRestore{
 			Claim:        step.Claim,
 			Copy:         describeCopy(step.Copy),

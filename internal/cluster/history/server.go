@@ -3,6 +3,7 @@ package history
 import (
 	"context"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -20,6 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/restoreplan"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
@@ -67,7 +69,7 @@ func (s *Server) ListRestorePoints(
 	if err != nil {
 		return nil, err
 	}
-	resp := &wherryv1.ListRestorePointsResponse{UnavailablePlaces: unavailable}
+	resp := &wherryv1.ListRestorePointsResponse{UnavailablePlaces: unavailable, OmittedPaths: backupcatalog.Omitted(c.snap, c.namespace)}
 	for _, p := range history.Candidates() {
 		if former := c.isFormer(p.NamespaceUID); isAdmin || !former { // the name may have passed to another owner
 			resp.Points = append(resp.Points, describe(p, former))
@@ -89,6 +91,12 @@ func (s *Server) admit(user api.User, namespace string, subject *wherryv1.Histor
 	}
 	if subject == nil {
 		return api.Key{}, nil
+	}
+	if subject.GetKind() == directoryKind {
+		if _, valid := hostdirs.Parse(subject.GetName()); !valid {
+			return api.Key{}, apierr.BadField("subject.name", "must be an absolute PATH or NODE:PATH, not %q", subject.GetName())
+		}
+		return api.Key{Resource: restoreplan.DirectoryResource, Namespace: namespace, Name: path.Clean(subject.GetName())}, nil
 	}
 	target, err := targetOf(namespace, subject)
 	if err != nil {
@@ -183,6 +191,12 @@ func describeCopy(c points.Copy) *wherryv1.DataCopy {
 		CreateTime:   prototime.Stamp(c.Time),
 		SizeBytes:    c.Bytes,
 		Inconsistent: c.Inconsistent,
+	}
+	if c.Directory != "" {
+		described.Data = &wherryv1.DataCopy_Directory{Directory: c.Name()}
+		if c.Form != points.Backup {
+			described.Source = hostdirs.FormerPath(c.Directory, c.Handle)
+		}
 	}
 	switch c.Form {
 	case points.Backup:

@@ -9,13 +9,16 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cluster/restoreplan"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 const (
 	claimsResource = "persistentvolumeclaims"
 	claimKind      = "PersistentVolumeClaim"
+	directoryKind  = "Directory"
 )
 
 // targetOf returns the object that a subject names.
@@ -29,7 +32,7 @@ func targetOf(namespace string, subject *wherryv1.HistorySubject) (api.Target, e
 		t.Group = batchv1.GroupName
 	default:
 		return t, apierr.BadField("subject.kind",
-			"must be %s, Deployment, StatefulSet, DaemonSet, CronJob, Job or Pod, not %q", claimKind, subject.GetKind())
+			"must be %s, Directory, Deployment, StatefulSet, DaemonSet, CronJob, Job or Pod, not %q", claimKind, subject.GetKind())
 	}
 	if t.Name == "" {
 		return t, apierr.BadField("subject.name", "must name the %s", subject.GetKind())
@@ -37,11 +40,16 @@ func targetOf(namespace string, subject *wherryv1.HistorySubject) (api.Target, e
 	return t, nil
 }
 
-// claimsOf returns a function that reports whether a claim belongs to a claim or a workload, or nil for the zero key.
+// claimsOf returns a function that reports whether a claim or a directory belongs to a subject, or nil for the zero key.
 func claimsOf(snap *store.Snapshot, subject api.Key) (func(claim string) bool, error) {
 	switch subject.Resource {
 	case "":
 		return nil, nil
+	case restoreplan.DirectoryResource:
+		return func(name string) bool {
+			d, _ := hostdirs.Parse(name)
+			return name == subject.Name || d.Path == subject.Name
+		}, nil
 	case claimsResource:
 		return func(claim string) bool { return claim == subject.Name }, nil
 	}

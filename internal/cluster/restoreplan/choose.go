@@ -17,6 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
@@ -135,6 +136,12 @@ func chooseMissing(ctx context.Context, p *planner) error {
 		return err
 	}
 	for _, claim := range wantedClaims(p) {
+		if d, isDirectory := hostdirs.Parse(claim); isDirectory {
+			if err := chooseMissingDirectory(ctx, p, d); err != nil {
+				return err
+			}
+			continue
+		}
 		switch has, err := hasData(ctx, p, cmp.Or(p.As, claim)); {
 		case err != nil:
 			return err
@@ -173,14 +180,14 @@ func checkOneNamespace(p *planner) error {
 	return nil
 }
 
-// wantedClaims returns the claims that belong to the subject. A namespace does not get a claim back that was deleted
-// before its last backup, and that no workload uses.
+// wantedClaims returns the claims and directories that belong to the subject. A namespace does not get a claim back that
+// was deleted before its last backup, and that no workload uses.
 func wantedClaims(p *planner) []string {
 	wanted := map[string]bool{}
 	for _, claim := range savedClaims(p) {
 		wanted[claim.Name] = true
 	}
-	for claim := range p.History.Claims {
+	for claim := range p.History.Present {
 		if p.forNamespace() || p.History.Wanted(claim) {
 			wanted[claim] = true
 		}
@@ -188,7 +195,14 @@ func wantedClaims(p *planner) []string {
 	workloads := p.workloads()
 	for _, point := range p.History.Candidates() {
 		for _, c := range point.Copies {
-			used := slices.ContainsFunc(workloads, func(w api.Object) bool { return savedobjects.Uses(w, c.Claim) })
+			used := slices.ContainsFunc(workloads, func(w api.Object) bool { return savedobjects.Uses(w, c.Name()) })
+			if c.Directory != "" {
+				wasUsed := slices.ContainsFunc(p.saved, func(o savedobjects.Object) bool { return savedobjects.Uses(o.Saved, c.Name()) })
+				if used || wasUsed || !p.forNamespace() {
+					wanted[c.Name()] = true
+				}
+				continue
+			}
 			deletedSince := c.Reason == points.Deleted && c.Time.After(p.plan.Source.Time)
 			wanted[c.Claim] = wanted[c.Claim] || !p.forNamespace() || used || deletedSince
 		}
@@ -259,8 +273,8 @@ func lacksVolume(err error) bool {
 // errNothingToDo returns the error for a request that would change nothing.
 func errNothingToDo(p *planner) error {
 	if names := p.unrestored(); p.hasMoment() && p.forNamespace() && len(names) > 0 {
-		return transfers.Refuse(transfers.NoData, "the point has no copy of claim %s, and no object to return: `%s` lists the other points",
-			strings.Join(names, " or "), historyCommand(p))
+		return transfers.Refuse(transfers.NoData, "the point has no copy of %s, and no object to return: `%s` lists the other points",
+			hostdirs.Describe(strings.Join(names, " or ")), historyCommand(p))
 	}
 	if p.hasMoment() {
 		return transfers.Refuse(transfers.NoData, "the point has nothing that differs from the present: `%s` lists the others",

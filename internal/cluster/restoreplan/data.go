@@ -10,20 +10,25 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
-// planData adds a step for each copy. Copies on nodes come first, because they decide where the other claims of their pods go.
+// planData adds a step for each claim. Copies on nodes come first, because they decide where the other claims of their pods go.
 func planData(ctx context.Context, p *planner) error {
 	var onNodes, backups []points.Copy
 	p.ops.Planned = map[string]int64{}
 	for _, c := range p.copies {
+		if c.Directory != "" {
+			continue
+		}
 		if c.Form == points.Backup {
 			backups = append(backups, c)
 			p.ops.Planned[cmp.Or(p.As, c.Claim)] = c.Capacity
@@ -57,15 +62,24 @@ func planStep(ctx context.Context, p *planner, step *restorerecord.Step) error {
 	}
 }
 
-// planBackup completes the step for a backup.
-func planBackup(ctx context.Context, p *planner, step *restorerecord.Step) error {
-	c := step.Copy
-	found, err := p.Repository.FindBackup(ctx, p.Namespace, c.Claim, c.ID)
+// findBackup checks that the repository has a backup, and adds its warnings to the plan.
+func findBackup(ctx context.Context, p *planner, c points.Copy) (backupcatalog.Found, error) {
+	found, err := p.Repository.FindBackup(ctx, p.Namespace, c.Name(), c.ID)
 	if err != nil {
-		return fmt.Errorf("backup %s of claim %s: %w", c.ID, c.Claim, err)
+		return found, fmt.Errorf("backup %s of %s: %w", c.ID, hostdirs.Describe(c.Name()), err)
 	}
 	for _, warning := range found.Warnings {
 		p.ops.Warn("%s", warning)
+	}
+	return found, nil
+}
+
+// planBackup completes the step for a backup.
+func planBackup(ctx context.Context, p *planner, step *restorerecord.Step) error {
+	c := step.Copy
+	found, err := findBackup(ctx, p, c)
+	if err != nil {
+		return err
 	}
 	want := found.Series.Claim.DeepCopy()
 	if step.Claim != c.Claim { // the second claim does not belong to the application, which may delete its claims by their labels

@@ -80,7 +80,7 @@ func describedClaims(ctx context.Context, p *planner) ([]*corev1.PersistentVolum
 	}
 	var all []*corev1.PersistentVolumeClaim
 	for _, c := range p.copies {
-		if c.Form != points.Backup {
+		if c.Form != points.Backup || c.Directory != "" {
 			continue
 		}
 		found, err := p.Repository.FindBackup(ctx, p.Namespace, c.Claim, c.ID)

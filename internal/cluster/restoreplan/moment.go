@@ -8,13 +8,14 @@ import (
 	"strings"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
@@ -53,7 +54,7 @@ func warnOfTimes(p *planner) {
 	last := sorted[len(sorted)-1]
 	apart := last.Time.Sub(first.Time)
 	if len(p.copies) > 1 && !areOfOneMoment(first, last) {
-		p.ops.Warn("the claims are of different moments: %s is %s older than %s", first.Claim, duration.HumanDuration(apart), last.Claim)
+		p.ops.Warn("the claims are of different moments: %s is %s older than %s", first.Name(), duration.HumanDuration(apart), last.Name())
 	}
 	if later := p.plan.Source.Time.Sub(last.Time); p.revert && later > sameMoment {
 		p.ops.Warn("the objects are %s newer than the data, and may be of another version", duration.HumanDuration(later))
@@ -81,16 +82,16 @@ func warnOfOtherData(p *planner, workload api.Object) {
 	}
 	for _, claim := range p.unrestored() {
 		if savedobjects.Uses(workload, claim) {
-			p.ops.Warn("claim %s of %s keeps its present data, which are of a different moment", claim, p.nameOf(workload))
+			p.ops.Warn("%s of %s keeps its present data, which are of a different moment", hostdirs.Describe(claim), p.nameOf(workload))
 		}
 	}
-	spec := savedobjects.TemplateOf(workload).Spec
-	for _, v := range spec.Volumes {
-		writes := func(c corev1.Container) bool {
-			return slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == v.Name && !m.ReadOnly })
+	for _, written := range hostdirs.Written(&savedobjects.TemplateOf(workload).Spec) {
+		contains := func(name string) bool {
+			d, _ := hostdirs.Parse(name)
+			return beneath.Within(written, d.Path)
 		}
-		if v.HostPath != nil && slices.ContainsFunc(spec.Containers, writes) {
-			p.ops.Warn("%s writes to %s on its host, which is in no restore point, and stays as it is", p.nameOf(workload), v.HostPath.Path)
+		if !slices.ContainsFunc(append(p.plan.Names(), p.unrestored()...), contains) {
+			p.ops.Warn("%s writes to %s on its host, which does not return with it, and stays as it is", p.nameOf(workload), written)
 		}
 	}
 }
@@ -112,12 +113,12 @@ func checkVersion(p *planner, workload api.Object) error {
 	name := p.nameOf(workload)
 	created := workload.GetUID() == ""
 	for _, c := range p.copies {
-		if !savedobjects.Uses(workload, c.Claim) {
+		if !savedobjects.Uses(workload, c.Name()) {
 			continue
 		}
-		others := claims.OtherImages(c.Images, savedobjects.ImagesOn(c.Claim, workload))
-		mismatch := fmt.Sprintf("%s is of another version than the data of claim %s, which have run with %s",
-			name, c.Claim, strings.Join(others, ", "))
+		others := claims.OtherImages(c.Images, savedobjects.ImagesOn(c.Name(), workload))
+		mismatch := fmt.Sprintf("%s is of another version than the data of %s, which have run with %s",
+			name, hostdirs.Describe(c.Name()), strings.Join(others, ", "))
 		switch older := c.Time.Sub(p.plan.Source.Time); {
 		case len(others) > 0 && created && !p.hasMoment():
 			why := "the backup of " + mismatch + " (to keep these data, pass --data-only, and apply your manifests)"
@@ -125,8 +126,8 @@ func checkVersion(p *planner, workload api.Object) error {
 		case len(others) > 0:
 			p.ops.Warn("%s", mismatch)
 		case created && !p.revert && older > 0:
-			p.ops.Warn("%s is %s older than the data of claim %s, and may be of an earlier version: --to %s returns both to one moment",
-				name, duration.HumanDuration(older), c.Claim, points.LastBackup)
+			p.ops.Warn("%s is %s older than the data of %s, and may be of an earlier version: --to %s returns both to one moment",
+				name, duration.HumanDuration(older), hostdirs.Describe(c.Name()), points.LastBackup)
 		}
 	}
 	if created && keepsData(p, workload) {
@@ -138,6 +139,9 @@ func checkVersion(p *planner, workload api.Object) error {
 // warnOfNodes names the claims whose data return on another node than the other claims of their pods.
 func warnOfNodes(ctx context.Context, p *planner) error {
 	for _, step := range p.plan.Steps {
+		if step.Directory != nil {
+			continue
+		}
 		group, err := p.ops.Group(ctx, step.Claim)
 		if _, tooLarge := errors.AsType[*transfers.Refusal](err); tooLarge {
 			continue

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
@@ -201,7 +202,7 @@ func keepsData(p *planner, workload api.Object) bool {
 }
 
 func usesRestored(p *planner, workload api.Object) bool {
-	return slices.ContainsFunc(p.copies, func(c points.Copy) bool { return savedobjects.Uses(workload, c.Claim) })
+	return slices.ContainsFunc(p.copies, func(c points.Copy) bool { return savedobjects.Uses(workload, c.Name()) })
 }
 
 // planUpdate plans the return of a workload's template, or of the configuration that workloads read.
@@ -219,7 +220,7 @@ func planUpdate(ctx context.Context, p *planner, o savedobjects.Object) error {
 		workloads = slices.DeleteFunc(p.workloads(), func(w api.Object) bool { return !savedobjects.Reads(w, o.Key()) })
 	}
 	switch {
-	case len(workloads) == 0:
+	case len(workloads) == 0 && !podspec.Enabled(o.Saved, podspec.RestoreWithData):
 		return nil
 	case !p.revert:
 		// A tool that has created the application again may have generated passwords that the data do not know.

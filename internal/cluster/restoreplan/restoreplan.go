@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
@@ -32,19 +33,21 @@ const (
 // Request says what is to return, and to when.
 type Request struct {
 	Namespace string
-	// Subject is a claim or a workload. It is zero for the whole namespace.
+	// Subject is a claim, a directory or a workload. It is zero for the whole namespace.
 	Subject api.Key
 	// Point or Time selects the point. Without them, only what is missing returns.
 	Point string
 	Time  time.Time
-	// As is the claim that gets the data of the subject, and Node the node for new volumes. Both may be empty.
+	// As is the claim or the path that gets the data of the subject, and Node the node for new volumes. Both may be empty.
 	As, Node string
 	DataOnly bool
 }
 
 func (r Request) forClaim() bool     { return r.Subject.Resource == claimsResource }
 func (r Request) forNamespace() bool { return r.Subject.Resource == "" }
-func (r Request) withObjects() bool  { return !r.DataOnly && !r.forClaim() }
+func (r Request) withObjects() bool {
+	return !r.DataOnly && !r.forClaim() && r.Subject.Resource != DirectoryResource
+}
 
 // Repository reads the backups. backupscheduler.Scheduler provides it.
 type Repository interface {
@@ -56,6 +59,7 @@ type Repository interface {
 type Nodes interface {
 	transfers.Nodes
 	Measure(ctx context.Context, node, volume string) (data, arrived int64, err error)
+	Inspect(ctx context.Context, d hostdirs.Directory, stoppedPods []string) (hostdirs.State, error)
 }
 
 // Cluster is what a plan is made from.
@@ -161,6 +165,9 @@ func (p *planner) make(ctx context.Context) error {
 	if err := planData(ctx, p); err != nil {
 		return err
 	}
+	if err := planDirectories(ctx, p); err != nil {
+		return err
+	}
 	return checkMoment(ctx, p)
 }
 
@@ -169,17 +176,21 @@ func isDeleting(obj api.Object) bool { return obj != nil && obj.GetDeletionTimes
 // hasMoment reports whether a person has chosen the point.
 func (p *planner) hasMoment() bool { return p.Point != "" || !p.Time.IsZero() }
 
-// restores reports whether a claim's data return.
-func (p *planner) restores(claim string) bool {
-	return slices.ContainsFunc(p.copies, func(c points.Copy) bool { return c.Claim == claim })
+// restores reports whether the data of a claim or a directory return.
+func (p *planner) restores(name string) bool {
+	d, isDirectory := hostdirs.Parse(name)
+	return slices.ContainsFunc(p.copies, func(c points.Copy) bool {
+		movesHere := isDirectory && c.Directory == d.Path && wasRemoved(p, c.Node)
+		return c.Name() == name || movesHere
+	})
 }
 
 // exists reports whether the namespace has a claim now.
-func (p *planner) exists(claim string) bool { return p.History.Claims[claim] != "" }
+func (p *planner) exists(claim string) bool { return p.History.Present[claim] != "" }
 
-// unrestored returns the present claims whose data do not return.
+// unrestored returns the present claims and directories whose data do not return.
 func (p *planner) unrestored() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.History.Claims)), p.restores)
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.History.Present)), p.restores)
 }
 
 // workloads returns the workloads and the pods without a controller, as they are after the steps so far.

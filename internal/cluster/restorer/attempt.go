@@ -132,6 +132,13 @@ func (a *attempt) prepare(ctx context.Context) error {
 	var replaced []string
 	for i := range a.Plan.Steps {
 		step := &a.Plan.Steps[i]
+		if step.Directory != nil {
+			if err := a.stampDirectory(i); err != nil {
+				return err
+			}
+			replaced = append(replaced, step.Name())
+			continue
+		}
 		v := a.volumeOf(step.Claim)
 		if v == nil {
 			continue
@@ -146,7 +153,7 @@ func (a *attempt) prepare(ctx context.Context) error {
 	}
 	return a.beginStop(restorerecord.Stopping, func(pod *corev1.Pod) bool {
 		// A claim that had no data may have got its first pod since the plan. Only a pod without a controller is left waiting.
-		mayHaveStarted := metav1.GetControllerOf(pod) != nil && usesAny(pod, a.Plan.Claims())
+		mayHaveStarted := metav1.GetControllerOf(pod) != nil && usesAny(pod, a.Plan.Names())
 		return pod.Spec.NodeName != "" && (usesAny(pod, replaced) || mayHaveStarted)
 	})
 }

@@ -7,10 +7,15 @@ import (
 	"fmt"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
+	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
@@ -22,10 +27,10 @@ func (a *attempt) transfer(ctx context.Context) error {
 	for i := range a.Plan.Steps {
 		step := &a.Plan.Steps[i]
 		if err := a.follow(ctx, step); err != nil {
-			problems = errors.Join(problems, fmt.Errorf("claim %s: %w", step.Claim, err))
+			problems = errors.Join(problems, fmt.Errorf("%s: %w", hostdirs.Describe(step.Name()), err))
 		}
 		if step.Failure != "" {
-			failures = append(failures, "claim "+step.Claim+": "+step.Failure)
+			failures = append(failures, hostdirs.Describe(step.Name())+": "+step.Failure)
 		}
 		ended = ended && step.Ended()
 		a.Mixed = a.Mixed || step.Done || a.hasDeletedClaim(*step)
@@ -46,7 +51,12 @@ func (a *attempt) transfer(ctx context.Context) error {
 
 // follow requests the transfer of a step, or notes its result. It returns the problem that delays the transfer.
 func (a *attempt) follow(ctx context.Context, step *restorerecord.Step) error {
-	if step.Ended() {
+	switch {
+	case step.Ended():
+		return nil
+	case step.Directory != nil && step.Directory.Problem != "":
+		return errors.New(step.Directory.Problem)
+	case step.Directory != nil:
 		return nil
 	}
 	v := a.volume(step.Target.Volume.Name)
@@ -97,6 +107,9 @@ func (a *attempt) hasDeletedClaim(step restorerecord.Step) bool {
 func (a *attempt) cancel(ctx context.Context) error {
 	awaited := ""
 	for i, step := range a.Plan.Steps {
+		if step.Directory != nil { // its job ends with the phase, and no node replaces a directory without its fence
+			continue
+		}
 		v := a.volume(step.Target.Volume.Name)
 		if v == nil {
 			continue
@@ -120,5 +133,28 @@ func (a *attempt) cancel(ctx context.Context) error {
 		return a.waitFor("the new claim " + awaited)
 	}
 	a.end(restorerecord.Dismissed, restorerecord.Cancelled)
+	return nil
+}
+
+// stampDirectory signs the description of the directory that a step replaces. The node stores it, and so has a restore point.
+func (a *attempt) stampDirectory(index int) error {
+	step := &a.Plan.Steps[index]
+	lineage, err := cluster.Lineage(a.snap)
+	if err != nil {
+		return err
+	}
+	pods, err := store.List[*corev1.Pod](a.snap, "pods", a.namespace)
+	if err != nil {
+		return err
+	}
+	stamp := claims.Stamp{
+		Namespace:    a.namespace,
+		NamespaceUID: a.Plan.NamespaceUID,
+		Directory:    step.Directory.Path,
+		Volume:       restorerecord.StepID(a.ID, index),
+		Node:         step.Target.Node,
+		Images:       hostdirs.ImagesOfPods(step.Directory.Path, pods),
+	}
+	step.Replaced = stamp.Sign(lineage.Key)
 	return nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
@@ -23,7 +24,12 @@ import (
 const patience = 5 * time.Minute
 
 func usesAny(pod *corev1.Pod, names []string) bool {
-	return slices.ContainsFunc(names, func(claim string) bool { return transfers.Uses(pod, claim) })
+	return slices.ContainsFunc(names, func(name string) bool {
+		if d, isDirectory := hostdirs.Parse(name); isDirectory {
+			return pod.Spec.NodeName == d.Node && hostdirs.Uses(&pod.Spec, d.Path)
+		}
+		return transfers.Uses(pod, name)
+	})
 }
 
 // waitFor returns the problem of a phase that takes too long, or nil.

@@ -1,6 +1,6 @@
 // Package restorer is the leader's controller that carries out the restores of package restorerecord.
 //
-// Invariants: no pod starts on a claim from the first change of a restore to its last. Every step can be repeated, so the leader may
+// Invariants: no pod starts on the data from the first change of a restore to its last. Every step can be repeated, so the leader may
 // die after any write. Only the fences are written with the control plane's rights; all other writes are those of the user who has
 // asked. Nothing is replaced before it has been kept: data in the trash, and objects in the state.
 package restorer
@@ -24,6 +24,7 @@ import (
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 const (
@@ -63,6 +64,7 @@ func (c *Restorer) Controller() reconcile.Controller {
 		Timeout:   stepTimeout,
 		Inputs: []reconcile.Input{
 			{Resource: restorerecord.Resource, Keys: logChanged},
+			{Resource: backupcatalog.RecoveryResource, Keys: recoveryChanged},
 			{Resource: "namespaces", Keys: namespaceChanged},
 			{Resource: "persistentvolumes", Keys: volumeChanged},
 		},
@@ -97,10 +99,21 @@ func hasLog(s *store.Snapshot, namespace string) bool {
 }
 
 func namespaceChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
-	if !hasLog(s, e.Key().Name) {
+	namespace := s.Lookup(e.Key())
+	fenced := namespace != nil && namespace.GetAnnotations()[hostdirs.FenceAnnotation] != ""
+	_, recovering := s.Get(backupcatalog.RecoveryKey)
+	if !fenced && !recovering && !hasLog(s, e.Key().Name) {
 		return nil
 	}
 	return []reconcile.Key{{Name: e.Key().Name}}
+}
+
+// recoveryChanged returns all namespaces, since the recovery may have released a directory of any of them.
+func recoveryChanged(_ store.Event, s *store.Snapshot) (keys []reconcile.Key) {
+	for r := range s.Scan("namespaces", "", api.Key{}) {
+		keys = append(keys, reconcile.Key{Name: r.Name})
+	}
+	return keys
 }
 
 // volumeChanged returns the namespace of a volume that has a fence, or may need one.
@@ -123,7 +136,7 @@ func (c *Restorer) reconcile(ctx context.Context, snap *store.Snapshot, key reco
 	// A step must see all pods that were bound before the fences, so it waits for the next snapshot.
 	changed, unfenced := c.fence(ctx, snap, log)
 	if refused := unfenced != nil && !errors.Is(unfenced, apierr.ErrConflict); changed && !refused {
-		return retryInterval, unfenced // the change of a volume triggers the next round
+		return retryInterval, unfenced // the change triggers the next round
 	}
 	before, err := json.Marshal(log.Restores)
 	if err != nil || len(log.Restores) == 0 {
@@ -144,12 +157,12 @@ func (c *Restorer) reconcile(ctx context.Context, snap *store.Snapshot, key reco
 	return next, errors.Join(log.Save(ctx, c.Store, expired...), unfenced)
 }
 
-// fence gives the namespace's volumes the fences that its restores need, and reports whether it had to change any.
+// fence gives the namespace and its volumes the fences that its restores need, and reports whether it had to change any.
 func (c *Restorer) fence(ctx context.Context, snap *store.Snapshot, log *restorerecord.Log) (bool, error) {
-	volumes, err := log.Misfenced(snap)
-	for _, v := range volumes {
-		_, failed := c.API.As(c.Self).Update(ctx, claims.WithFence(v, log.Fences(v)))
+	corrected, err := log.Misfenced(snap)
+	for _, obj := range corrected {
+		_, failed := c.API.As(c.Self).Update(ctx, obj)
 		err = errors.Join(err, failed)
 	}
-	return len(volumes) > 0, err
+	return len(corrected) > 0, err
 }

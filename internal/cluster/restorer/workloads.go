@@ -121,7 +121,7 @@ func isOutdatedJob(r *restorerecord.Restore, job *batchv1.Job) bool {
 	ended := func(c batchv1.JobCondition) bool {
 		return c.Type != batchv1.JobSuspended && c.Status == corev1.ConditionTrue
 	}
-	usesData := slices.ContainsFunc(r.Claims(), func(claim string) bool { return savedobjects.Uses(job, claim) })
+	usesData := slices.ContainsFunc(r.Names(), func(claim string) bool { return savedobjects.Uses(job, claim) })
 	if !usesData || slices.ContainsFunc(job.Status.Conditions, ended) || slices.ContainsFunc(r.Plan.Create, named("job/"+job.Name)) {
 		return false
 	}

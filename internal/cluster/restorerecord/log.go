@@ -13,9 +13,11 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
@@ -104,13 +106,59 @@ func (l *Log) Fences(v *corev1.PersistentVolume) bool {
 	return l.Find(func(r *Restore) bool { return slices.Contains(r.Fences(), v.Spec.ClaimRef.Name) }) != nil
 }
 
-// Misfenced returns the namespace's local volumes whose fence is missing or obsolete.
-func (l *Log) Misfenced(snap *store.Snapshot) ([]*corev1.PersistentVolume, error) {
+// Misfenced returns the local volumes and the namespace whose fences are missing or obsolete, as copies with the right fences.
+func (l *Log) Misfenced(snap *store.Snapshot) ([]api.Object, error) {
 	all, err := store.List[*corev1.PersistentVolume](snap, "persistentvolumes", "")
-	return slices.DeleteFunc(all, func(v *corev1.PersistentVolume) bool {
+	var corrected []api.Object
+	for _, v := range all {
 		ref := v.Spec.ClaimRef
-		return ref == nil || ref.Namespace != l.Namespace || claims.LocalNode(v) == "" || claims.Fenced(v) == l.Fences(v)
-	}), err
+		if ref != nil && ref.Namespace == l.Namespace && claims.LocalNode(v) != "" && claims.Fenced(v) != l.Fences(v) {
+			corrected = append(corrected, claims.WithFence(v, l.Fences(v)))
+		}
+	}
+	namespace, exists := snap.Lookup(api.Key{Resource: "namespaces", Name: l.Namespace}).(*corev1.Namespace)
+	recovery, _, unreadable := record.Read[backupcatalog.Recovery](snap, backupcatalog.RecoveryKey)
+	if !exists || unreadable != nil {
+		return corrected, errors.Join(err, unreadable)
+	}
+	if next := hostdirs.WithFences(namespace, append(recovery.Fences(l.Namespace), l.fencedDirectories()...)); next != nil {
+		corrected = append(corrected, next)
+	}
+	return corrected, err
+}
+
+func (l *Log) fencedDirectories() (fences []hostdirs.Directory) {
+	for _, r := range l.Restores {
+		for _, name := range r.Fences() {
+			if d, isDirectory := hostdirs.Parse(name); isDirectory {
+				fences = append(fences, d)
+			}
+		}
+	}
+	return fences
+}
+
+// maxConflicts limits the attempts to change a log that the leader is changing.
+const maxConflicts = 20
+
+// Change changes the log of a namespace, and retries on conflict.
+func Change(ctx context.Context, st store.Store, namespace string, dryRun bool, change func(*Log) error) error {
+	for conflicts := 0; ; conflicts++ {
+		snap, err := st.Snapshot(ctx, store.At{Level: store.Linearizable})
+		if err != nil {
+			return err
+		}
+		log, err := Load(snap, namespace)
+		if err != nil {
+			return err
+		}
+		if err := change(log); err != nil || dryRun || len(log.Restores) == 0 {
+			return err
+		}
+		if err := log.Save(ctx, st); !errors.Is(err, apierr.ErrConflict) || conflicts == maxConflicts {
+			return err
+		}
+	}
 }
 
 // Add adds a restore. It replaces the failed and stuck restores of the same claims or objects, and takes their fences over, so that
@@ -167,7 +215,7 @@ func (r *Restore) settles(former *Restore) bool {
 		if undoes {
 			needsData = step.Failure == "" && step.Target.Replaces
 		}
-		if needsData && !slices.Contains(r.Plan.Claims(), step.Claim) {
+		if needsData && !slices.Contains(r.Plan.Names(), step.Name()) {
 			return false
 		}
 	}
@@ -178,17 +226,17 @@ func (r *Restore) settles(former *Restore) bool {
 // succeed makes r take the place of an unfinished restore.
 func (r *Restore) succeed(former *Restore) {
 	for _, claim := range former.Fences() {
-		if !slices.Contains(r.Claims(), claim) {
+		if !slices.Contains(r.Names(), claim) {
 			r.Inherited = append(r.Inherited, claim)
 			if !r.undoes(former) {
-				r.Plan.Warnings = append(r.Plan.Warnings, "claim "+claim+" stays as an unfinished restore has left it")
+				r.Plan.Warnings = append(r.Plan.Warnings, hostdirs.Describe(claim)+" stays as an unfinished restore has left it")
 			}
 		}
 	}
 	if former.Mixed && !r.undoes(former) {
 		r.Continues = former.Point()
 		for _, step := range former.Plan.Steps {
-			if i := slices.Index(r.Plan.Claims(), step.Claim); i >= 0 && step.Done {
+			if i := slices.Index(r.Plan.Names(), step.Name()); i >= 0 && step.Done {
 				r.Plan.Steps[i].Interim = step.Copy.Time
 			} else if i >= 0 {
 				r.Plan.Steps[i].Interim = step.Interim

@@ -4,6 +4,7 @@ package restorerecord
 
 import (
 	"cmp"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -14,7 +15,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
@@ -61,10 +64,12 @@ type Ref struct {
 	Volume string `json:"volume,omitempty"`
 }
 
-// Step gives one claim its data.
+// Step gives one claim or one directory its data.
 type Step struct {
-	Claim string      `json:"claim"`
-	Copy  points.Copy `json:"copy"`
+	// Either Claim or Directory is set. A directory's Target has only Node and Replaces.
+	Claim     string      `json:"claim,omitempty"`
+	Directory *Directory  `json:"directory,omitempty"`
+	Copy      points.Copy `json:"copy"`
 	// Target loses its objects when the restore has ended.
 	Target  transfers.Target `json:"target"`
 	Request claims.Transfer  `json:"request,omitzero"`
@@ -79,14 +84,37 @@ type Step struct {
 	Failure  string        `json:"failure,omitempty"`
 }
 
+// Directory is a directory that gets data. Package backupscheduler carries its step out.
+type Directory struct {
+	Path string `json:"path"`
+	// Mount is the mount point of the file system that must have the directory.
+	Mount string `json:"mount,omitempty"`
+	// Problem says why the last attempt has to be repeated.
+	Problem string `json:"problem,omitempty"`
+}
+
+// Name returns the name of the claim, or the directory as NODE:PATH.
+func (s Step) Name() string {
+	if s.Directory != nil {
+		return hostdirs.Directory{Node: s.Target.Node, Path: s.Directory.Path}.String()
+	}
+	return s.Claim
+}
+
+// NewID returns the ID of a new restore. It is in capitals, so no namespace and no other point has this name.
+func NewID() string { return rand.Text()[:8] }
+
+// StepID returns the name by which a node knows a step of a restore.
+func StepID(restore string, index int) string { return fmt.Sprint(restore, "-", index) }
+
 // Ended reports whether the step has succeeded or failed.
 func (s Step) Ended() bool { return s.Done || s.Failure != "" }
 
-// Claims returns the names of the claims that get data.
-func (p Plan) Claims() []string {
+// Names returns the names of the claims and directories that get data.
+func (p Plan) Names() []string {
 	var names []string
 	for _, step := range p.Steps {
-		names = append(names, step.Claim)
+		names = append(names, step.Name())
 	}
 	return names
 }
@@ -98,7 +126,7 @@ func (p Plan) Returning() []Ref { return slices.Concat(p.Update, p.Unchanged) }
 func (p Plan) ETag() string {
 	hash := sha256.New()
 	for _, step := range p.Steps {
-		fmt.Fprintln(hash, step.Claim, step.Copy.ID, step.Target.Replaces)
+		fmt.Fprintln(hash, step.Name(), step.Copy.ID, step.Target.Replaces)
 	}
 	fmt.Fprintln(hash, p.NamespaceUID, p.Create, p.Update, p.Undo)
 	return hex.EncodeToString(hash.Sum(nil)[:8])
@@ -164,16 +192,16 @@ func (r *Restore) Closed() bool { return r.Phase == Done || r.Phase == Dismissed
 // Running reports whether the leader is working on the restore.
 func (r *Restore) Running() bool { return !r.Closed() && r.Phase != Failed }
 
-// Claims returns the claims that the restore concerns.
-func (r *Restore) Claims() []string { return append(r.Plan.Claims(), r.Inherited...) }
+// Names returns the claims and directories that the restore concerns.
+func (r *Restore) Names() []string { return append(r.Plan.Names(), r.Inherited...) }
 
-// Fences returns the claims on which no pod may start.
+// Fences returns the claims and directories on which no pod may start.
 func (r *Restore) Fences() []string {
 	harmless := r.Phase == Failed && !r.Mixed
 	if r.Closed() || harmless || r.Plan.Undo != "" {
 		return nil
 	}
-	return r.Claims()
+	return r.Names()
 }
 
 // Enter begins a phase.
@@ -209,8 +237,10 @@ const Cancelled = "a person has cancelled it"
 
 // overlaps reports whether the restore and a plan change the same claim or object.
 func (r *Restore) overlaps(p Plan) bool {
-	if slices.ContainsFunc(r.Claims(), func(claim string) bool { return slices.Contains(p.Claims(), claim) }) {
-		return true
+	for _, name := range r.Names() { // no claim has a slash in its name
+		if slices.ContainsFunc(p.Names(), func(other string) bool { return beneath.Overlap(name, other) }) {
+			return true
+		}
 	}
 	objects := slices.Concat(p.Create, p.Update)
 	return slices.ContainsFunc(slices.Concat(r.Plan.Create, r.Plan.Update), func(ref Ref) bool { return slices.Contains(objects, ref) })

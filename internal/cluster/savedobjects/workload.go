@@ -12,13 +12,14 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // TemplateOf returns a pointer to the template of a workload, or nil for other objects. For a pod it returns a shallow copy.
 func TemplateOf(obj api.Object) *corev1.PodTemplateSpec {
 	switch w := obj.(type) {
 	case *corev1.Pod:
-		return &corev1.PodTemplateSpec{Spec: w.Spec}
+		return &corev1.PodTemplateSpec{ObjectMeta: w.ObjectMeta, Spec: w.Spec}
 	case *appsv1.Deployment:
 		return &w.Spec.Template
 	case *appsv1.StatefulSet:
@@ -54,8 +55,11 @@ func podOn(workload api.Object, claim string) *corev1.Pod {
 	return pod
 }
 
-// Uses reports whether an object is a workload whose pods use a claim.
+// Uses reports whether an object is a workload whose pods use a claim, or a directory that is named as NODE:PATH.
 func Uses(workload api.Object, claim string) bool {
+	if d, isDirectory := hostdirs.Parse(claim); isDirectory {
+		return hostdirs.Uses(&podOn(workload, "").Spec, d.Path)
+	}
 	return slices.ContainsFunc(podOn(workload, claim).Spec.Volumes, func(v corev1.Volume) bool {
 		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim
 	})
@@ -63,6 +67,9 @@ func Uses(workload api.Object, claim string) bool {
 
 // ImagesOn is claims.ImagesOn for the pods of a workload.
 func ImagesOn(claim string, workload api.Object) []string {
+	if d, isDirectory := hostdirs.Parse(claim); isDirectory {
+		return hostdirs.ImagesOn(d.Path, &podOn(workload, "").Spec)
+	}
 	return claims.ImagesOn(claim, podOn(workload, claim))
 }
 

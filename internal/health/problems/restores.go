@@ -25,7 +25,7 @@ func checkRestores(s *search) {
 
 func reportRestore(s *search, namespace string, r *restorerecord.Restore) {
 	var first *Finding
-	for _, claim := range r.Claims() {
+	for _, claim := range r.Names() {
 		if key := claimKey(namespace, claim); s.exists(key) {
 			f := restoreFinding(key, r, cancelRestoreOf(key))
 			f.Parent = first

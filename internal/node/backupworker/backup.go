@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -15,20 +14,51 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// backup makes crash-consistent backups of volumes of one namespace, all as of the same moment. A volume that
+// backup makes crash-consistent backups of volumes of one namespace, each group as of one moment. A volume that
 // fails does not stop the others.
 func (w *Worker) backup(ctx context.Context, list []*volume, maxPause time.Duration) {
 	if len(list) == 0 {
 		return
 	}
-	namespace := list[0].Object.Spec.ClaimRef.Namespace
-	unlock, err := w.backingUp.Lock(ctx, namespace)
+	unlock, err := w.backingUp.Lock(ctx, list[0].namespace())
 	if err != nil {
 		failAll(list, err)
 		return
 	}
 	defer unlock()
-	for _, v := range list {
+	for _, group := range w.groups(ctx, list) {
+		w.withOpen(ctx, group, func(ctx context.Context, open []*volume) { w.backUpGroup(ctx, open, maxPause) })
+	}
+	for _, v := range healthy(list) {
+		v.result.Age = time.Since(v.captured)
+	}
+	for _, v := range directories(list) { // a restore needs that much, because restic 0.14 fills the holes of sparse files
+		v.result.Used = max(v.result.Used, v.result.Snapshot.Bytes)
+	}
+}
+
+// groups returns the volumes that are captured together. If the node can clone all volumes, one moment for all pauses no pod for long.
+func (w *Worker) groups(ctx context.Context, list []*volume) [][]*volume {
+	var groups [][]*volume
+	for i, v := range list {
+		if i == 0 || v.Group != list[i-1].Group {
+			groups = append(groups, nil)
+		}
+		groups[len(groups)-1] = append(groups[len(groups)-1], v)
+	}
+	if len(groups) > 1 && w.canClone(ctx, list) {
+		return [][]*volume{list}
+	}
+	return groups
+}
+
+// withOpen calls use with the volumes that have data and can be opened, unless there are none.
+func (w *Worker) withOpen(ctx context.Context, list []*volume, use func(ctx context.Context, open []*volume)) {
+	for _, v := range directories(list) {
+		v.result.Fail(w.openDirectory(ctx, v))
+		defer v.close()
+	}
+	for _, v := range claimed(list) {
 		reading, done, err := w.Volumes.ReadVolume(ctx, v.Object)
 		if err != nil {
 			v.result.Fail(err)
@@ -37,19 +67,20 @@ func (w *Worker) backup(ctx context.Context, list []*volume, maxPause time.Durat
 		defer done()
 		ctx = reading // the backups are crash-consistent together, so any step-down ends them all
 		v.result.Fail(w.mount(ctx, v))
-		if v.tree != nil {
-			defer v.tree.Close()
-		}
+		defer v.close()
 	}
-	mounted := healthy(list)
-	if len(mounted) == 0 {
-		return
+	if open := healthy(list); len(open) > 0 {
+		use(ctx, open)
 	}
+}
+
+// backUpGroup backs up open volumes as of one moment.
+func (w *Worker) backUpGroup(ctx context.Context, mounted []*volume, maxPause time.Duration) {
 	limit := timeLimit(mounted)
 	tooSlow := fmt.Errorf("not finished after %v: the line is slow, or a sparse file is huge", limit)
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, tooSlow)
 	defer cancel()
-	err = w.withHooks(ctx, namespace, mounted, func(finishHooks func()) error {
+	err := w.withHooks(ctx, mounted[0].namespace(), mounted, func(finishHooks func()) error {
 		return w.capture(ctx, mounted, maxPause, finishHooks)
 	})
 	failAll(healthy(mounted), err)
@@ -96,47 +127,54 @@ func checkFileSystem(t *local.Tree) error {
 	return t.Sync()
 }
 
-// healthy returns the volumes that are mounted and have not failed.
-func healthy(list []*volume) []*volume {
-	return slices.DeleteFunc(slices.Clone(list), func(v *volume) bool {
-		return v.tree == nil || v.result.Error != ""
-	})
-}
-
-func trees(list []*volume) []*local.Tree {
-	var mounted []*local.Tree
-	for _, v := range list {
-		mounted = append(mounted, v.tree)
-	}
-	return mounted
-}
-
-// capture backs up clones of the volumes, or else the volumes themselves.
-func (w *Worker) capture(
-	ctx context.Context, list []*volume, maxPause time.Duration, finishHooks func(),
-) error {
-	c, err := w.freezeAndClone(list)
+// capture backs up clones of the volumes, or else the volumes themselves. Directories cannot be cloned, so they come first, and the
+// volumes are cloned at the moment of their last pass.
+func (w *Worker) capture(ctx context.Context, list []*volume, maxPause time.Duration, finishHooks func()) error {
+	c := &clones{local: w.Local, list: claimed(list)}
 	defer c.close()
-	if err != nil {
+	if err := c.take(); err != nil {
 		return err
 	}
+	p := passes{worker: w, began: c.taken, maxPause: maxPause, atMoment: func() {}}
+	for _, v := range list {
+		v.result.Note = pauseNote("in one pass", c.paused)
+	}
+	w.endWrites(directories(list))
+	if dirs := healthy(directories(list)); c.complete && len(dirs) > 0 {
+		c.close() // the first pass may take days
+		cloning := p
+		cloning.atMoment = func() { failAll(c.list, c.take()) }
+		cloning.run(ctx, dirs)
+	}
 	if c.complete {
-		cloned := time.Now()
+		setCaptured(list)
 		finishHooks()
-		err := w.Local.Space.WhileRoom(ctx, func(ctx context.Context) error { return c.backUp(ctx, list) })
-		if !errors.Is(err, local.ErrNoRoom) {
-			for _, v := range list {
-				v.result.Age = time.Since(cloned)
-			}
+		if err := c.backUp(ctx); !errors.Is(err, local.ErrNoRoom) {
 			return err
 		}
 	}
 	c.close()
-	for _, v := range list {
-		v.result.Note = pauseNote("in one pass", c.paused)
-	}
-	w.inTwoPasses(ctx, healthy(list), c.began, maxPause)
+	p.run(ctx, healthy(list))
+	setCaptured(list)
 	return nil
+}
+
+func setCaptured(list []*volume) {
+	now := time.Now()
+	for _, v := range list {
+		v.captured = now
+	}
+}
+
+// endWrites does for directories what a freeze does for volumes: every later write of a pod changes a ctime.
+func (w *Worker) endWrites(dirs []*volume) {
+	_, err := w.whilePaused(dirs, func() error { return nil })
+	for _, v := range dirs {
+		if err != nil && !errors.Is(err, errNewWriter) {
+			v.result.Inconsistent = err.Error()
+		}
+		v.result.Fail(v.dir.Sync())
+	}
 }
 
 // pauseNote describes how a backup was made.

@@ -1,5 +1,5 @@
 // Package backupworker runs the jobs of package job on a node: it backs up, restores and drills the node's
-// volumes. It has no schedule and stores no key.
+// volumes and directories. It has no schedule and stores no key.
 package backupworker
 
 import (
@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/base/keyed"
+	"github.com/wherry-project/wherry/internal/volumes/inplace"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -31,8 +32,12 @@ type Worker struct {
 	Local   *local.Driver
 	Volumes Volumes
 	// Pods returns the node's pods with their status, and Exec runs a hook in a container.
-	Pods func() []*corev1.Pod
-	Exec func(ctx context.Context, podUID, container string, command []string) error
+	Pods        func() []*corev1.Pod
+	Exec        func(ctx context.Context, podUID, container string, command []string) error
+	Directories *inplace.Directories
+	// Pause is runtime.Runtime.PauseSandbox. Fenced returns the directories on which no pod of a namespace can start.
+	Pause  func(podUID string) (resume func() error, err error)
+	Fenced func(namespace string) []string
 	// CacheDir is on the disk of the volumes, and holds restic's cache during a job.
 	CacheDir string
 	// HooksDir is in memory, and has a file with the outstanding hooks of each namespace.
@@ -51,23 +56,14 @@ type Worker struct {
 func (w *Worker) Run(ctx context.Context, ready func()) error {
 	w.removeCache(w.CacheDir)
 	w.resumeHooks(ctx, ready)
-	<-ctx.Done()
+	w.sweepDirectories(ctx)
 	w.running.Lock()
 	defer w.running.Unlock()
 	return nil
 }
 
-// volume is a volume during a job.
-type volume struct {
-	job.Volume
-	repository restic.Repository
-	result     *job.Result
-	// tree is set while a backup has the volume mounted.
-	tree *local.Tree
-}
-
 // RunJob runs a job, and returns one result for each volume, or one result for a probe. Each volume must
-// have an Object with a claimRef. files serves the repositories if they are in a directory of another node.
+// have a Directory, or an Object with a claimRef. files serves the repositories if they are in a directory of another node.
 func (w *Worker) RunJob(ctx context.Context, j job.Job, files http.Handler) []job.Result {
 	w.running.RLock()
 	defer w.running.RUnlock()
@@ -95,7 +91,7 @@ func (w *Worker) RunJob(ctx context.Context, j job.Job, files http.Handler) []jo
 		list = append(list, &volume{Volume: v, repository: repository, result: &results[i]})
 	}
 	w.dispatch(ctx, j, list)
-	for _, v := range list {
+	for _, v := range claimed(list) {
 		v.result.HasData = w.Local.Has(claims.Handle(v.Object))
 	}
 	return results
@@ -116,12 +112,5 @@ func (w *Worker) dispatch(ctx context.Context, j job.Job, list []*volume) {
 		}
 	default:
 		failAll(list, fmt.Errorf("unknown kind of job %q: upgrade noded", j.Kind))
-	}
-}
-
-// failAll records an error in the results of volumes, unless err is nil.
-func failAll(list []*volume, err error) {
-	for _, v := range list {
-		v.result.Fail(err)
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/volumes/inplace"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -108,12 +109,13 @@ func newBed(t *testing.T, names ...string) *bed {
 	driver, err := local.Open(local.Options{Dir: b.disk, RunDir: t.TempDir(), TrashSize: 1})
 	no(t, err)
 	b.Worker = &Worker{
-		Local:    driver,
-		Volumes:  b,
-		Pods:     func() []*corev1.Pod { return nil },
-		CacheDir: dir + "/cache",
-		HooksDir: dir + "/hooks",
-		Log:      slog.New(slog.DiscardHandler),
+		Directories: &inplace.Directories{RecordDir: t.TempDir()},
+		Local:       driver,
+		Volumes:     b,
+		Pods:        func() []*corev1.Pod { return nil },
+		CacheDir:    dir + "/cache",
+		HooksDir:    dir + "/hooks",
+		Log:         slog.New(slog.DiscardHandler),
 	}
 	for _, name := range names {
 		v := volumeOf(name)

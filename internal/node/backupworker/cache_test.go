@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/wherry-project/wherry/internal/volumes/inplace"
 )
 
 func TestRemoveCache(t *testing.T) {
@@ -26,7 +28,7 @@ func TestRemoveCache(t *testing.T) {
 			no(t, os.MkdirAll(filepath.Join(disk, dir), 0o700))
 			no(t, os.WriteFile(filepath.Join(disk, dir, "file"), nil, 0o600))
 		}
-		w := &Worker{CacheDir: filepath.Join(disk, "cache"), Log: slog.New(slog.DiscardHandler)}
+		w := &Worker{Directories: &inplace.Directories{}, CacheDir: filepath.Join(disk, "cache"), Log: slog.New(slog.DiscardHandler)}
 		if c.remove == "" {
 			w.removeCache("")
 		} else {

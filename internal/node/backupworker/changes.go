@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/wherry-project/wherry/internal/volumes/local"
 )
 
 const (
@@ -21,10 +19,10 @@ const (
 // touchChanged gives the files that have changed since a time a new ctime, and returns whether the volume may
 // have changed. A write sets the ctime before it changes the data, and a mapped page sets it only once. So
 // restic may have stored such a file with outdated data under its final ctime, and would never read it again.
-func touchChanged(t *local.Tree, since time.Time) (changed bool) {
+func touchChanged(dir string, since time.Time) (changed bool) {
 	clockSetBack := time.Since(since) - time.Since(since.Round(0))
 	limit := since.Add(-clockTick - max(clockSetBack, 0))
-	return touchBelow(unix.AT_FDCWD, t.Path()+"/.", limit.UnixNano(), maxDepth)
+	return touchBelow(unix.AT_FDCWD, dir+"/.", limit.UnixNano(), maxDepth)
 }
 
 // touchBelow implements touchChanged for one file. An error counts as a change. Pods may replace the file at

@@ -34,7 +34,7 @@ func (w *Worker) hooks(list []*volume, phase string) ([]hook, error) {
 	var found []hook
 	var errs []error
 	for _, p := range w.Pods() {
-		if !slices.ContainsFunc(list, func(v *volume) bool { return claims.Uses(p, v.Object) }) {
+		if !slices.ContainsFunc(list, func(v *volume) bool { return v.isUsedBy(p) }) {
 			continue
 		}
 		h, err := claims.HookOf(p, phase)

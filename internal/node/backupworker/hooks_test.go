@@ -14,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
+	"github.com/wherry-project/wherry/internal/volumes/inplace"
 )
 
 const preHook = "pre.hook.backup.velero.io/"
@@ -42,9 +43,10 @@ type hookBed struct {
 func newHookBed(t *testing.T, p *corev1.Pod) *hookBed {
 	b := &hookBed{}
 	b.Worker = &Worker{
-		HooksDir: t.TempDir() + "/hooks",
-		Log:      slog.New(slog.DiscardHandler),
-		Pods:     func() []*corev1.Pod { return []*corev1.Pod{p} },
+		Directories: &inplace.Directories{RecordDir: t.TempDir()},
+		HooksDir:    t.TempDir() + "/hooks",
+		Log:         slog.New(slog.DiscardHandler),
+		Pods:        func() []*corev1.Pod { return []*corev1.Pod{p} },
 		Exec: func(ctx context.Context, _, _ string, command []string) error {
 			if ctx.Err() != nil {
 				return ctx.Err()

@@ -41,7 +41,7 @@ func TestNoMountFollowsLinks(t *testing.T) {
 		no(t, sandbox.Run(t.Context(), sandbox.Command{
 			Program:  "bash",
 			Args:     []string{"-c", "cat /data/link/passwd; readlink /data/link"},
-			Device:   device,
+			Volume:   sandbox.Volume{Device: device},
 			Writable: writable,
 			Stdout:   &out,
 		}))
@@ -81,7 +81,7 @@ func TestDirectoriesSwappedWithLinks(t *testing.T) {
 		}
 	})
 	repository, device := b.first()
-	summary, err := repository.Backup(t.Context(), restic.Source{Device: device, Tag: job.FirstPass})
+	summary, err := repository.Backup(t.Context(), restic.Source{Volume: sandbox.Volume{Device: device}, Tag: job.FirstPass})
 	cancel()
 	swapping.Wait()
 	if !errors.Is(err, restic.ErrIncomplete) {

@@ -10,26 +10,36 @@ import (
 
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/restic"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // maxTogether limits the restic processes that run at the same time while volumes are frozen.
 const maxTogether = 3
 
-// inTwoPasses backs up the volumes while pods write, and then, frozen, the volumes that have changed since
-// began.
-func (w *Worker) inTwoPasses(ctx context.Context, list []*volume, began time.Time, maxPause time.Duration) {
-	var changed []*volume
+// passes backs up volumes that cannot be cloned.
+type passes struct {
+	worker *Worker
+	// began is a time after which each write changes a ctime.
+	began    time.Time
+	maxPause time.Duration
+	// atMoment is called at each moment that the backups may turn out to show. The last call counts.
+	atMoment func()
+}
+
+// run backs up the volumes while pods write, and then, frozen, the volumes that have changed.
+func (p passes) run(ctx context.Context, list []*volume) {
+	incomplete := map[*volume]bool{}
 	for _, v := range list {
-		complete := v.firstPass(ctx)
-		written := touchChanged(v.tree, began)
-		if written || !complete {
-			changed = append(changed, v)
-		}
+		incomplete[v] = !v.firstPass(ctx)
 	}
-	changed = healthy(changed)
+	p.atMoment()
+	written := touchOthers(list, nil, p.began)
+	changed := filter.Slice(healthy(list), func(v *volume) bool { return incomplete[v] || slices.Contains(written, v) })
+	// A pause does not protect the mapped pages of a directory, so the next backup must read these files again.
+	defer func() { touchOthers(directories(changed), nil, p.began) }()
 	for len(changed) > 0 {
-		if err := w.secondPass(ctx, changed, maxPause); err != nil {
+		if err := p.second(ctx, changed); err != nil {
 			for _, v := range changed {
 				v.result.Note = "only the first pass"
 				v.result.Inconsistent = err.Error()
@@ -37,7 +47,7 @@ func (w *Worker) inTwoPasses(ctx context.Context, list []*volume, began time.Tim
 			return
 		}
 		// The first pass of another volume fits this second pass only if the volume is still unchanged.
-		late := touchOthers(healthy(list), changed, began)
+		late := touchOthers(healthy(list), changed, p.began)
 		if len(late) == 0 {
 			return
 		}
@@ -48,7 +58,7 @@ func (w *Worker) inTwoPasses(ctx context.Context, list []*volume, began time.Tim
 // firstPass backs up a volume that is in use. The backup is not complete if it has failed, or if files have
 // vanished meanwhile.
 func (v *volume) firstPass(ctx context.Context) (complete bool) {
-	summary, err := v.repository.Backup(ctx, restic.Source{Device: v.tree.Device(), Tag: job.FirstPass})
+	summary, err := v.repository.Backup(ctx, restic.Source{Volume: v.files(), Tag: job.FirstPass})
 	v.result.Snapshot = summary
 	if !errors.Is(err, restic.ErrIncomplete) {
 		v.result.Fail(err)
@@ -63,7 +73,7 @@ func touchOthers(list, except []*volume, since time.Time) []*volume {
 		if slices.Contains(except, v) {
 			continue
 		}
-		written := touchChanged(v.tree, since)
+		written := touchChanged(v.path(), since)
 		if written {
 			changed = append(changed, v)
 		}
@@ -84,8 +94,20 @@ func (g gate) wait(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// secondPass backs up frozen volumes. To shorten the freeze, restic opens its repository before it.
-func (w *Worker) secondPass(ctx context.Context, list []*volume, maxPause time.Duration) error {
+// whileStill calls do while no pod can write to the volumes, and returns for how long that was. Pods are paused first, because a
+// process that waits for a frozen file system cannot be paused.
+func (p passes) whileStill(list []*volume, do func() error) (time.Duration, error) {
+	var frozen time.Duration
+	paused, err := p.worker.whilePaused(list, func() (err error) {
+		p.atMoment()
+		frozen, err = p.worker.Local.Freezer.Frozen(trees(list), do)
+		return err
+	})
+	return max(paused, frozen), err
+}
+
+// second backs up frozen volumes. To shorten the freeze, restic opens its repository before it.
+func (p passes) second(ctx context.Context, list []*volume) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -109,15 +131,17 @@ func (w *Worker) secondPass(ctx context.Context, list []*volume, maxPause time.D
 			return context.Cause(ctx)
 		}
 	}
-	tooLong := fmt.Errorf("the changes could not be saved within a pause of %v: raise the setting "+
-		"backup-max-pause, or let the node clone volumes, by dm-snapshot, XFS or btrfs", maxPause)
-	paused, err := w.Local.Freezer.Frozen(trees(list), func() error {
+	tooLong := fmt.Errorf("the changes could not be saved within a pause of %v: raise the setting backup-max-pause", p.maxPause)
+	if len(claimed(list)) > 0 {
+		tooLong = fmt.Errorf("%w, or let the node clone volumes, by dm-snapshot, XFS or btrfs", tooLong)
+	}
+	paused, err := p.whileStill(list, func() error {
 		began := time.Now()
-		timer := time.AfterFunc(maxPause, func() { cancel(tooLong) })
+		timer := time.AfterFunc(p.maxPause, func() { cancel(tooLong) })
 		defer timer.Stop()
 		close(g.open)
 		running.Wait() // no restic may outlive the freeze
-		if time.Since(began) > maxPause {
+		if time.Since(began) > p.maxPause {
 			cancel(tooLong)
 		}
 		return context.Cause(ctx)
@@ -138,7 +162,7 @@ func (v *volume) backUpChanges(ctx context.Context, g gate) (restic.Summary, err
 	repository := v.repository
 	repository.Background = nil
 	return repository.Backup(ctx, restic.Source{
-		Device: v.tree.Device(),
+		Volume: v.files(),
 		Tag:    job.Consistent,
 		Parent: v.result.Snapshot.ID,
 		Ready:  g.wait,

@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
+	"github.com/wherry-project/wherry/internal/volumes/inplace"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
 )
 
@@ -48,6 +49,8 @@ type VolumeData interface {
 type Volumes struct {
 	Data      VolumeData
 	Snapshots SnapshotData
+	// Directories is nil on a node without backups.
+	Directories *inplace.Directories
 }
 
 // ReadVolume implements internalv1.NodeServer.
@@ -91,7 +94,7 @@ func (v Volumes) ListCopies(_ *internalv1.ListCopiesRequest, stream internalv1.N
 	if err != nil {
 		return err
 	}
-	for _, report := range list {
+	for _, report := range append(list, v.formerDirectories()...) {
 		if err := stream.Send(volumedata.CopyProto(report)); err != nil {
 			return err
 		}

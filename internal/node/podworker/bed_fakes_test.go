@@ -198,6 +198,8 @@ func (f *fakeCluster) ResolvConf(*corev1.Pod) (string, []string) {
 func (f *fakeCluster) Hosts(p *corev1.Pod, a []netip.Addr) string {
 	return fmt.Sprintf("%v %s\n", a, Hostname(p))
 }
+func (f *fakeCluster) Fenced(string) []string { return nil }
+
 func (f *fakeCluster) Self() *corev1.Node {
 	return &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: "n1", Labels: map[string]string{corev1.LabelHostname: "n1"}},

@@ -139,6 +139,8 @@ type Cluster interface {
 	CheckOwner(v *corev1.PersistentVolume) error
 	// CheckReplica returns why pods may not use the node's replica of a volume now. It returns nil for other volumes.
 	CheckReplica(v *corev1.PersistentVolume) error
+	// Fenced returns the directories of the node that are being restored for a namespace.
+	Fenced(namespace string) []string
 	// Self returns the node's own object; nil if it is not known yet.
 	Self() *corev1.Node
 	// ServiceReady reports whether a Service has a ready endpoint.

@@ -99,6 +99,8 @@ func (r *prober) start(ctx context.Context, p *podRecord, c *container, k probeK
 		Failures:  int(max(probe.FailureThreshold, 1)),
 		Eager:     k == startup || awaitsReadiness,
 	}
+	uid := p.uid()
+	cfg.PausedSince = func(t time.Time) bool { return r.runtime.PausedSince(uid, t) }
 	check := r.check(p, p.spec(c.name), c, probe)
 	began := c.current.StartedAt
 	r.tasks.group.Go(func() {

@@ -13,6 +13,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumes"
 	"github.com/wherry-project/wherry/internal/volumes/nfs"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // volumeTranslator translates the volumes of one version of a pod into what package volumes takes.
@@ -97,6 +98,7 @@ func (t volumeTranslator) volume(ctx context.Context, v *corev1.Volume) (volumes
 		}
 		out.Empty.PageSize, err = pageSize(&t.pod.Spec, v.EmptyDir.Medium)
 	case v.HostPath != nil:
+		err = t.checkFences()
 		out.Host = &volumes.Host{Path: v.HostPath.Path}
 		if v.HostPath.Type != nil {
 			out.Host.Type = string(*v.HostPath.Type)
@@ -155,4 +157,14 @@ func pageSize(spec *corev1.PodSpec, medium corev1.StorageMedium) (int64, error) 
 		return 0, fmt.Errorf("medium %s: must name one size of huge pages that the pod requests, such as HugePages-2Mi", medium)
 	}
 	return sizes[0], nil
+}
+
+// checkFences returns an error while a directory that the pod uses is being restored.
+func (t volumeTranslator) checkFences() error {
+	for _, dir := range t.cluster.Fenced(t.pod.Namespace) {
+		if hostdirs.Uses(&t.pod.Spec, dir) {
+			return fmt.Errorf("directory %s is being restored", dir)
+		}
+	}
+	return nil
 }

@@ -50,7 +50,14 @@ type Config struct {
 	Successes, Failures int
 	// Eager adds extra checks between the periodic ones until the first success. Only a successful extra check counts.
 	Eager bool
+	// PausedSince, if not nil, reports whether the node has paused the program since a time. No check counts that overlaps a pause.
+	PausedSince func(time.Time) bool
 }
+
+// pausePoll is how often a probe asks whether its program is still paused.
+const pausePoll = 500 * time.Millisecond
+
+func (c Config) pausedSince(t time.Time) bool { return c.PausedSince != nil && c.PausedSince(t) }
 
 // Outcome is the result of a check and its effect.
 type Outcome struct {
@@ -72,12 +79,20 @@ func Run(ctx context.Context, cfg Config, started time.Time, check Check, report
 	eager := cfg.Eager
 	extra := false
 	for due := first; ; {
+		for cfg.pausedSince(time.Now()) {
+			if !wake.Sleep(ctx, pausePoll) {
+				return
+			}
+		}
 		began := time.Now()
 		limited, cancel := context.WithTimeout(ctx, cfg.Timeout)
 		result, output := check(limited)
 		cancel()
 		if ctx.Err() != nil {
 			return
+		}
+		if cfg.pausedSince(began) {
+			continue
 		}
 		took := time.Since(began)
 		eager = eager && result != Success && result != Warning

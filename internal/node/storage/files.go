@@ -82,7 +82,7 @@ func (d *Data) ImportVolume(
 		err := sandbox.Run(ctx, sandbox.Command{
 			Program:  "tar",
 			Args:     volumedata.TarArgs("--extract", sandbox.Data, "--ignore-zeros"),
-			Device:   t.Device(),
+			Volume:   sandbox.Volume{Device: t.Device()},
 			Writable: true,
 			Memory:   tarMemory,
 			Stdin:    archive,
@@ -144,5 +144,5 @@ func (d *Data) ExportVolume(
 	}
 	defer t.Close()
 	return sandbox.Run(ctx, sandbox.Command{Program: "tar", Args: volumedata.TarArgs("--create", sandbox.Data, "."),
-		Device: t.Device(), Memory: tarMemory, Stdout: archive})
+		Volume: sandbox.Volume{Device: t.Device()}, Memory: tarMemory, Stdout: archive})
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // Audience says which nodes get the objects of a kind, and may read them.
@@ -63,7 +64,9 @@ type Kind struct {
 const TrustBundles = "clustertrustbundles.certificates.k8s.io"
 
 var table = newIndex(
-	Kind{Resource: "namespaces", New: empty[corev1.Namespace], Fields: []string{"metadata.name", "metadata.uid"}},
+	Kind{Resource: "namespaces", New: empty[corev1.Namespace], Fields: []string{
+		"metadata.name", "metadata.uid", "metadata.annotations[" + hostdirs.FenceAnnotation + "]",
+	}},
 	Kind{Resource: "nodes", New: empty[corev1.Node], Fields: []string{
 		"metadata.name", "metadata.uid", "spec.podCIDR", "spec.podCIDRs", "status.addresses",
 		"metadata.annotations[" + MACAddresses + "]", "metadata.annotations[" + claims.ReplicaKey + "]",

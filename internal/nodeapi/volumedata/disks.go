@@ -9,6 +9,8 @@ import (
 
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // Disks returns the client of a node, or why the caller may not read the node's data.
@@ -52,4 +54,35 @@ func (open Disks) Measure(ctx context.Context, node, volume string) (data, arriv
 	}
 	resp, err := c.Node.MeasureVolume(ctx, &internalv1.MeasureVolumeRequest{Name: volume})
 	return max(resp.GetDataBytes(), 0), max(resp.GetArrivedBytes(), 0), c.failed(err)
+}
+
+// maxObstacle limits hostdirs.State.Obstacle, in bytes.
+const maxObstacle = 500
+
+// Inspect says whether a restore could replace a directory once the pods with the given UIDs have stopped.
+func (open Disks) Inspect(ctx context.Context, d hostdirs.Directory, stoppedPods []string) (hostdirs.State, error) {
+	resp, err := open.inspect(ctx, d.Node, &internalv1.InspectDirectoryRequest{Path: d.Path, StoppedPods: stoppedPods})
+	return hostdirs.State{
+		HasData:  resp.GetHasData(),
+		Mount:    resp.GetMount(),
+		Room:     max(resp.GetRoomBytes(), 0),
+		Obstacle: messages.ShortenBytes(resp.GetObstacle(), maxObstacle),
+	}, err
+}
+
+// Arrived returns the bytes that the restore of a directory has written so far.
+func (open Disks) Arrived(ctx context.Context, d hostdirs.Directory) (int64, error) {
+	resp, err := open.inspect(ctx, d.Node, &internalv1.InspectDirectoryRequest{Path: d.Path, ProgressOnly: true})
+	return max(resp.GetArrivedBytes(), 0), err
+}
+
+func (open Disks) inspect(
+	ctx context.Context, node string, r *internalv1.InspectDirectoryRequest,
+) (*internalv1.InspectDirectoryResponse, error) {
+	c, err := open(node)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := c.Node.InspectDirectory(ctx, r)
+	return resp, c.failed(err)
 }

@@ -316,6 +316,12 @@ func (r *Runtime) KillSandbox(_ context.Context, id string) error {
 	return nil
 }
 
+// PauseSandbox implements runtime.Runtime. The fake has no processes to freeze.
+func (r *Runtime) PauseSandbox(string) (func() error, error) { return nil, errors.ErrUnsupported }
+
+// PausedSince implements runtime.Runtime.
+func (r *Runtime) PausedSince(string, time.Time) bool { return false }
+
 // RemoveSandbox implements runtime.Runtime.
 func (r *Runtime) RemoveSandbox(ctx context.Context, id string) error {
 	h := r.host

@@ -193,6 +193,9 @@ func (r *Runtime) adopt(ctx context.Context, id string) {
 	if err = errors.Join(err, s.load(pod)); err != nil {
 		r.log.Warn("read sandbox failed; treating it as lost", "sandbox", id, "err", err)
 	}
+	if err := s.thawLocked(); err != nil { // no other goroutine has the sandbox yet
+		r.log.Warn("resume sandbox failed", "sandbox", id, "err", err)
+	}
 	if err == nil {
 		if err = s.connect(ctx); err != nil {
 			r.log.Warn("sandbox's shim does not respond; treating the sandbox as lost", "sandbox", id, "err", err)

@@ -38,6 +38,8 @@ type sandbox struct {
 	pidns      string // the shared process namespace
 	lost       bool
 	killed     bool // see KillSandbox
+	pauses     int  // the calls of PauseSandbox that have not resumed
+	resumed    time.Time
 	removing   bool
 	watching   net.Conn // the connection for the shim's events
 	containers map[string]*container

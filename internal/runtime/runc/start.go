@@ -272,8 +272,9 @@ func (r *Runtime) KillSandbox(_ context.Context, id string) error {
 	}
 	s.mu.Lock()
 	s.killed = true
+	err = s.thawLocked() // only removes the note of a pause
 	s.mu.Unlock()
-	return r.groups.Fence(s.cgroup())
+	return errors.Join(r.groups.Fence(s.cgroup()), err)
 }
 
 // cgroup returns the sandbox's cgroup, even if the sandbox's files could not be read.

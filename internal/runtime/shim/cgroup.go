@@ -392,6 +392,24 @@ const (
 	killTimeout = time.Second
 )
 
+// Freeze stops all processes in the cgroup at path and below it until Thaw, which the caller must also call after an error.
+func (g Cgroups) Freeze(path string) error {
+	dir, err := g.freezer(path)
+	if err != nil {
+		return err
+	}
+	return stop(dir, freezeTimeout)
+}
+
+// Thaw undoes Freeze.
+func (g Cgroups) Thaw(path string) error {
+	dir, err := g.freezer(path)
+	if err != nil {
+		return err
+	}
+	return freeze(dir, false)
+}
+
 // stop freezes a cgroup and waits until none of its processes runs.
 func stop(dir string, within time.Duration) error {
 	for end := time.Now().Add(within); ; time.Sleep(time.Millisecond) {

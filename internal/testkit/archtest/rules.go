@@ -117,6 +117,7 @@ func Wherry() Rules {
 			api api/documents api/budget
 			 volumestate/claims api/expression image/imagearchive api/placement api/podspec api/podstate api/support
 			api/autoupdate nodeapi/diagnostics nodeapi/endedpods nodeapi/registration report network/vip raftstore/raftlog reconcile/owner`,
+			`volumestate/hostdirs`,
 			`api/deviceclaims api/rights report/remedy report/routepages volumestate/points volumestate/secondaries`,
 			// Contracts and mechanisms.
 			`nodeapi/assignment api/catalog routecompiler/gateways image/imports api/kinds/* settings
@@ -130,11 +131,13 @@ func Wherry() Rules {
 			raftstore reconcile volumestate/rollback cluster/outofservice cluster/statefile cluster/record
 			apiserver/alloc apiserver/listeners apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
 			network/netcheck network/replicalink node/devices node/dra node/endedlogs node/plugins node/replication node/usage
-			runtime/runc runtime/runc/libct volumes/csi volumes/local volumes/nfs`,
+			runtime/runc runtime/runc/libct volumes/csi volumes/inplace volumes/local volumes/nfs`,
 			`apiserver/admission`,
 			// Extensions of the engines.
 			`apiserver/admission/dynamic apiserver/aggregation apiserver/customresource
-			routecompiler/view cluster/backupcatalog cluster/restorerecord cluster/savedobjects reconcile/workload setup/doctor`,
+			routecompiler/view cluster/savedobjects reconcile/workload setup/doctor`,
+			`cluster/backupcatalog`,
+			`cluster/restorerecord`,
 			// Components.
 			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed dispatch/routelist ingress scheduler
 			kubeapi/discovery kubeapi/openapi kubeapi/render kubeapi/streaming

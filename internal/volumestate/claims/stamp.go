@@ -36,6 +36,8 @@ type Stamp struct {
 	Volume       string    `json:"volume"`
 	Node         string    `json:"node"`
 	Replicated   bool      `json:"replicated,omitempty"`
+	// Directory is set instead of Claim for a directory of the node that a restore has replaced. Volume is then the ID of that step.
+	Directory string `json:"directory,omitempty"`
 	// Origin is the ID of the last transfer that has given the volume its data.
 	Origin string `json:"origin,omitempty"`
 	// Images has the containers that last ran on the data, sorted, as CONTAINER=IMAGE.
@@ -93,12 +95,17 @@ func StampOf(key []byte, v *corev1.PersistentVolume) (Stamp, bool) {
 
 // ImagesOn returns the containers of a pod that mount a claim, as in Stamp.Images.
 func ImagesOn(claim string, pod *corev1.Pod) []string {
-	ofClaim := func(m corev1.VolumeMount) bool {
-		return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == m.Name && Of(pod, &v) == claim })
+	return ImagesMounting(&pod.Spec, func(v *corev1.Volume) bool { return Of(pod, v) == claim })
+}
+
+// ImagesMounting is ImagesOn for the volumes that match.
+func ImagesMounting(s *corev1.PodSpec, match func(*corev1.Volume) bool) []string {
+	matches := func(m corev1.VolumeMount) bool {
+		return slices.ContainsFunc(s.Volumes, func(v corev1.Volume) bool { return v.Name == m.Name && match(&v) })
 	}
 	var images []string
-	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
-		if entry := c.Name + "=" + c.Image; len(entry) <= maxImageEntry && slices.ContainsFunc(c.VolumeMounts, ofClaim) {
+	for _, c := range slices.Concat(s.Containers, s.InitContainers) {
+		if entry := c.Name + "=" + c.Image; len(entry) <= maxImageEntry && slices.ContainsFunc(c.VolumeMounts, matches) {
 			images = append(images, entry)
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // The names of the newest points with a reason.
@@ -43,8 +45,8 @@ type History struct {
 	Namespace types.UID
 	// Predecessor is a lost namespace that an administrator has restored as the present namespace. It may be empty.
 	Predecessor types.UID
-	// Claims has the UIDs of the present claims, by name.
-	Claims map[string]types.UID
+	// Present has the UIDs of the present claims, by name, and an empty UID for each directory that is backed up.
+	Present map[string]types.UID
 	// Silent has the nodes whose copies are unknown.
 	Silent []string
 }
@@ -139,7 +141,7 @@ func (h History) trusts(c Copy) bool {
 	}
 	// The time of a volume is its node's word. A node that once had the claim could date its data after all backups.
 	return !slices.ContainsFunc(h.Points, func(p Point) bool {
-		backup, _ := p.Of(c.Claim)
+		backup, _ := p.Of(c.Name())
 		return backup.Form == Backup && backup.Generation > c.Generation && c.Time.Sub(backup.Time) > together
 	})
 }
@@ -187,7 +189,7 @@ func (h History) complete(all []Point) []Point {
 	if len(withData) > 0 && all[0].Time().Sub(withData[0].Time()) < preferConsistent {
 		complete = withData
 	}
-	for claim := range h.Claims {
+	for claim := range h.Present {
 		has := func(p Point) bool {
 			_, found := p.Of(claim)
 			return found
@@ -227,7 +229,7 @@ func (h History) Latest(claim string) (Copy, error) {
 	if why == "" {
 		return usable[len(usable)-1], nil
 	}
-	return Copy{}, &Ambiguity{Why: "claim " + claim + ": " + why, Choices: filter(h.Candidates(), func(p Point) bool {
+	return Copy{}, &Ambiguity{Why: hostdirs.Describe(claim) + ": " + why, Choices: filter(h.Candidates(), func(p Point) bool {
 		_, found := p.Of(claim)
 		return found
 	})}
@@ -238,7 +240,7 @@ func (h History) whyUncertain(newest Copy, all []Copy) string {
 	ofOtherClaim := func(c Copy) bool { return c.ClaimUID != newest.ClaimUID && !c.Superseded() && c.Form != Snapshot }
 	later := func(c Copy) bool { return Compare(c, newest) > 0 }
 	diverged := func(c Copy) bool { return c.final() && newest.final() && !c.Superseded() && !newest.Follows(c.Descent) }
-	deleted := h.Claims[newest.Claim] != newest.ClaimUID
+	deleted := h.Present[newest.Name()] != newest.ClaimUID
 	switch {
 	case h.isFormer(newest.NamespaceUID):
 		return "its data are of a former namespace with this name"

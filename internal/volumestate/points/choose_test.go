@@ -36,7 +36,7 @@ func descends(generation, line uint64) func(*Copy) {
 
 // historyOf returns the history of a namespace with the claims data and other.
 func historyOf(copies ...Copy) History {
-	return History{Points: Group(copies, nil), Namespace: "shop", Claims: map[string]types.UID{"data": "first", "other": "first"}}
+	return History{Points: Group(copies, nil), Namespace: "shop", Present: map[string]types.UID{"data": "first", "other": "first"}}
 }
 
 func choiceOf(id string, err error) string {

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // Form says how a copy is stored.
@@ -39,12 +40,13 @@ const (
 	Unclaimed     Reason = "unclaimed"
 )
 
-// Copy is a copy of the data of a claim.
+// Copy is a copy of the data of a claim, or of a directory of a node.
 type Copy struct {
 	ID           string
 	Namespace    string
 	NamespaceUID types.UID
-	Claim        string
+	// Either Claim or Directory, a path on Node, is set.
+	Claim, Directory string
 	// ClaimUID tells the claims apart that have had the name. Chosen means that an administrator has given that claim its data.
 	ClaimUID types.UID
 	Chosen   bool
@@ -71,6 +73,14 @@ type Copy struct {
 	Unrecorded bool
 	// Stamp is the signed description of a copy on a node.
 	Stamp string
+}
+
+// Name returns the name of the claim, or the directory as NODE:PATH.
+func (c Copy) Name() string {
+	if c.Directory != "" {
+		return hostdirs.Directory{Node: c.Node, Path: c.Directory}.String()
+	}
+	return c.Claim
 }
 
 // Superseded reports whether the claim has lived on with other data.
@@ -133,6 +143,9 @@ func verify(key []byte, node string, r Report, now time.Time) (Copy, bool) {
 	stamp, signed := claims.VerifyStamp(key, r.Stamp)
 	renamed := strings.HasPrefix(r.Handle, stamp.Volume+"-") // by the trash
 	ofVolume := r.Form == Snapshot || r.Handle == stamp.Volume || renamed
+	if stamp.Directory != "" {
+		ofVolume = r.Handle == stamp.Volume && reasonOf(r) == BeforeRestore
+	}
 	if !signed || stamp.Node != node || !ofVolume {
 		return Copy{}, false
 	}
@@ -141,6 +154,7 @@ func verify(key []byte, node string, r Report, now time.Time) (Copy, bool) {
 		Namespace:    stamp.Namespace,
 		NamespaceUID: stamp.NamespaceUID,
 		Claim:        stamp.Claim,
+		Directory:    stamp.Directory,
 		ClaimUID:     stamp.ClaimUID,
 		Chosen:       stamp.Origin != "",
 		Form:         r.Form,

@@ -19,7 +19,7 @@ const updateLasts = time.Hour
 type Point struct {
 	Reason       Reason
 	NamespaceUID types.UID
-	// Copies has at most one copy of each claim, ordered by the claims' names.
+	// Copies has at most one copy of each claim and directory, ordered by name. In this package, a parameter claim is any Copy.Name.
 	Copies []Copy
 	// Objects is the backup of the state that has the point's objects. It is zero if the point has only data.
 	Objects State
@@ -50,7 +50,7 @@ func (p Point) Time() time.Time {
 
 // Of returns the copy of a claim, and reports whether the point has one.
 func (p Point) Of(claim string) (Copy, bool) {
-	i := slices.IndexFunc(p.Copies, func(c Copy) bool { return c.Claim == claim })
+	i := slices.IndexFunc(p.Copies, func(c Copy) bool { return c.Name() == claim })
 	if i < 0 {
 		return Copy{}, false
 	}
@@ -83,7 +83,7 @@ func Group(copies []Copy, states []State) []Point {
 		if p.Copies[0].Form == Backup {
 			p.Objects = stateAfter(states, p.Time())
 		}
-		slices.SortFunc(p.Copies, func(a, b Copy) int { return strings.Compare(a.Claim, b.Claim) })
+		slices.SortFunc(p.Copies, func(a, b Copy) int { return strings.Compare(a.Name(), b.Name()) })
 	}
 	Sort(all)
 	return all
@@ -91,7 +91,7 @@ func Group(copies []Copy, states []State) []Point {
 
 // takes reports whether a later copy of the same kind belongs to the point, whose copies are still ordered by time.
 func (p Point) takes(c Copy) bool {
-	if _, repeated := p.Of(c.Claim); repeated {
+	if _, repeated := p.Of(c.Name()); repeated {
 		return false
 	}
 	switch apart := c.Time.Sub(p.Copies[0].Time); {
@@ -126,7 +126,7 @@ func Sort(all []Point) {
 func Select(all []Point, wanted func(claim string) bool) []Point {
 	var selected []Point
 	for _, p := range all {
-		p.Copies = slices.DeleteFunc(slices.Clone(p.Copies), func(c Copy) bool { return !wanted(c.Claim) })
+		p.Copies = slices.DeleteFunc(slices.Clone(p.Copies), func(c Copy) bool { return !wanted(c.Name()) })
 		if len(p.Copies) > 0 {
 			selected = append(selected, p)
 		}

@@ -1,0 +1,209 @@
+package backupscheduler
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
+)
+
+// register stores the series of a directory, so that its backups go on while no pod exists.
+func (v view) register(ctx context.Context, e *backupcatalog.Entry) error {
+	return v.update(ctx, e, func(*backupcatalog.Series) {})
+}
+
+// directoryRestore is a step of a stored restore that waits for the data of a directory.
+type directoryRestore struct {
+	restorerecord.Step
+	namespace, restore string
+	index              int
+}
+
+func (d directoryRestore) id() string { return restorerecord.StepID(d.restore, d.index) }
+
+// directoryRestores returns the steps that are due. Package restorer takes the steps before and after them.
+func (v view) directoryRestores() (due []directoryRestore) {
+	for stored := range v.snap.Scan(restorerecord.Resource, "", api.Key{}) {
+		log, _ := restorerecord.Load(v.snap, stored.Name) // status reports a log that cannot be read
+		for _, r := range log.Restores {
+			if r.Phase != restorerecord.Transferring || r.Line != v.Rewound(v.snap) {
+				continue
+			}
+			for i, step := range r.Plan.Steps {
+				if step.Directory != nil && !step.Ended() {
+					due = append(due, directoryRestore{Step: step, namespace: stored.Name, restore: r.ID, index: i})
+				}
+			}
+		}
+	}
+	return due
+}
+
+// planDirectoryRestores returns a task for each step that is due.
+func (v view) planDirectoryRestores() (tasks []task) {
+	for _, d := range v.directoryRestores() {
+		needs := []string{"restore on " + d.Target.Node, d.Copy.Handle}
+		for _, e := range v.Directories() {
+			if e.Node == d.Target.Node && beneath.Overlap(e.Directory.Path, d.Directory.Path) {
+				needs = append(needs, e.Name)
+			}
+		}
+		tasks = append(tasks, task{
+			id:     "restore " + d.id(),
+			needs:  needs,
+			urgent: true,
+			run:    func(ctx context.Context) error { return v.restoreDirectory(ctx, d) },
+			obsolete: func(later view) bool {
+				return !slices.ContainsFunc(later.directoryRestores(), func(other directoryRestore) bool { return other.id() == d.id() })
+			},
+		})
+	}
+	return tasks
+}
+
+// restoreDirectory is restore for a directory.
+func (v view) restoreDirectory(ctx context.Context, d directoryRestore) error {
+	var volume job.Volume
+	directory := &job.Directory{
+		Namespace: d.namespace,
+		Path:      d.Directory.Path,
+		Mount:     d.Directory.Mount,
+		ID:        d.id(),
+		Stamp:     d.Replaced,
+		Foreign:   d.Name() != d.Copy.Name(),
+	}
+	switch source := v.Find(d.Copy.Handle); {
+	case d.Copy.Form != points.Backup:
+		directory.Former = d.Copy.Handle
+	case source == nil:
+		return v.recordStep(ctx, d, func(step *restorerecord.Step) { step.Failure = errNoSuchBackup.Error() })
+	default:
+		volume = v.volume(nil, source, d.Copy.ID)
+	}
+	volume.Directory = directory
+	result := v.send(ctx, d.Target.Node, job.Job{Kind: job.Restore, Volumes: []job.Volume{volume}})[0]
+	failed := failure(d.Target.Node, result)
+	switch {
+	case failed == nil:
+		return v.recordStep(ctx, d, func(step *restorerecord.Step) { step.Done = true })
+	case result.HasData && !result.Busy:
+		return v.recordStep(ctx, d, func(step *restorerecord.Step) { step.Failure = failed.Error() })
+	case failed.Error() != d.Directory.Problem:
+		if err := v.recordStep(ctx, d, func(step *restorerecord.Step) { step.Directory.Problem = failed.Error() }); err != nil {
+			return err
+		}
+	}
+	if result.Busy {
+		return errWaiting
+	}
+	return failed
+}
+
+// recordStep records the result of an attempt, unless the attempt was cut off. It retries on conflict.
+func (v view) recordStep(ctx context.Context, d directoryRestore, change func(*restorerecord.Step)) error {
+	return restorerecord.Change(ctx, v.Store, d.namespace, false, func(log *restorerecord.Log) error {
+		if r := log.Find(func(r *restorerecord.Restore) bool { return r.ID == d.restore }); r != nil {
+			change(&r.Plan.Steps[d.index])
+		}
+		return ctx.Err()
+	})
+}
+
+// recoverDirectory stores the restore of a directory of the former cluster. It returns nil when the recovery has no more to do for it.
+func (r *recovery) recoverDirectory(ctx context.Context, lost backupcatalog.LostDirectory) error {
+	e := r.Find(lost.Series)
+	if e == nil || !e.Named {
+		return nil
+	}
+	log, err := restorerecord.Load(r.snap, lost.Namespace)
+	if err != nil || r.hasRestore(log, e) {
+		return err
+	}
+	node := e.Node
+	if !r.hasNode(node) {
+		if lost.Node != "" { // the directory was only of use to that node
+			return nil
+		}
+		node = r.successorFor(e)
+	}
+	if !r.isUsable(node) {
+		return errWaiting
+	}
+	c, err := r.chooseFor(ctx, e)
+	if errors.Is(err, apierr.ErrNotFound) && len(e.Generations) == 0 {
+		r.Event(eventObject(e), corev1.EventTypeWarning, "RestoreFailed", e.Subject()+" has no backup, and stays as it is")
+		return nil
+	}
+	if err != nil && !errors.Is(err, apierr.ErrNotFound) {
+		return err
+	}
+	restore := r.restoreOf(e, c, node)
+	return restorerecord.Change(ctx, r.Store, lost.Namespace, false, func(log *restorerecord.Log) error {
+		if r.hasRestore(log, e) {
+			return nil
+		}
+		return log.Add(new(restore))
+	})
+}
+
+// hasRestore reports whether a restore of a directory has begun in this cluster, or holds the directory until a person confirms it.
+func (r *recovery) hasRestore(log *restorerecord.Log, e *backupcatalog.Entry) bool {
+	inPlace := func(step restorerecord.Step) bool {
+		return step.Directory != nil && step.Directory.Path == e.Directory.Path && step.Copy.Name() == e.DataName()
+	}
+	return log.Find(func(restore *restorerecord.Restore) bool {
+		isNew := restore.Line == r.Rewound(r.snap)
+		return slices.ContainsFunc(restore.Plan.Steps, inPlace) && (isNew || len(restore.Fences()) > 0)
+	}) != nil
+}
+
+// successorFor returns the node for the directory of a removed node, or "" if that is not certain yet.
+func (r *recovery) successorFor(e *backupcatalog.Entry) string {
+	if len(e.Pods) > 0 {
+		return e.Pods[0].Spec.NodeName
+	}
+	if len(r.usable) == 1 && len(r.awaited) == 0 {
+		return r.usable[0].Name
+	}
+	successor := r.placer.successors[e.Node]
+	hasGoneThere := func(claim *backupcatalog.Entry) bool {
+		return claim.Current() && claim.Namespace() == e.Namespace() && claim.Node == successor
+	}
+	if slices.ContainsFunc(r.Claims(), hasGoneThere) {
+		return successor
+	}
+	return ""
+}
+
+// restoreOf returns a restore that fills a missing or empty directory. It stops no pod, replaces no data, and keeps its fence if it fails.
+func (r *recovery) restoreOf(e *backupcatalog.Entry, c choice, node string) restorerecord.Restore {
+	step := restorerecord.Step{
+		Directory: &restorerecord.Directory{Path: e.Directory.Path, Mount: e.Directory.Mount},
+		Copy:      cmp.Or(c.source, e).Copy(c.generation),
+		Target:    transfers.Target{Node: node},
+	}
+	if c.source == nil {
+		step.Failure = errNoSuchBackup.Error()
+	}
+	restore := restorerecord.Restore{
+		ID:    restorerecord.NewID(),
+		User:  r.Self,
+		Line:  r.Rewound(r.snap),
+		Began: r.now,
+		Plan:  restorerecord.Plan{NamespaceUID: e.NamespaceUID, Steps: []restorerecord.Step{step}},
+		Mixed: true,
+	}
+	restore.Enter(restorerecord.Transferring, r.now)
+	return restore
+}

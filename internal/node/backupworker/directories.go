@@ -1,0 +1,165 @@
+package backupworker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/backup/sandbox"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/volumes/inplace"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
+)
+
+// sweepInterval is how often the former directories age.
+const sweepInterval = time.Hour
+
+// sweepDirectories runs inplace.Directories.Sweep until ctx ends.
+func (w *Worker) sweepDirectories(ctx context.Context) {
+	for elapsed := time.Duration(0); ctx.Err() == nil; elapsed = sweepInterval {
+		if err := w.Directories.Sweep(ctx, elapsed); err != nil && ctx.Err() == nil {
+			w.Log.Warn("clean up after the restore of a directory failed", "err", err)
+		}
+		wake.Sleep(ctx, sweepInterval)
+	}
+}
+
+// checkDirectory refuses a path that the control plane should not have sent, or that overlaps with the repositories.
+func (w *Worker) checkDirectory(v *volume) error {
+	host, repositories := v.repository.Location.Directory()
+	if isHere := host == "" || host == w.Node; isHere && beneath.Overlap(repositories, v.Directory.Path) {
+		return fmt.Errorf("it overlaps with the backups in %s", repositories)
+	}
+	return podspec.CheckDirectory(v.Directory.Path)
+}
+
+// openDirectory sets v.dir, unless no pod has created the directory yet.
+func (w *Worker) openDirectory(ctx context.Context, v *volume) error {
+	if err := w.checkDirectory(v); err != nil {
+		return err
+	}
+	dir, err := w.Directories.Open(v.Directory.Path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && v.Directory.Mount == "":
+		v.result.Note = "no data yet"
+		return nil
+	case errors.Is(err, fs.ErrNotExist):
+		return errors.New("the directory is missing: mount its disk, or run `wherry restore`")
+	case err != nil:
+		return err
+	}
+	v.dir = dir
+	if err := hostdirs.CheckMounted(v.Directory.Mount, dir.Mount); err != nil {
+		return fmt.Errorf("%w: mount it or, if the directory has moved to another disk, run `wherry backup now PATH --new`", err)
+	}
+	if len(dir.Submounts) > 0 {
+		v.result.Inconsistent = fmt.Sprintf("it lacks the file system that is mounted at %q: mount that elsewhere", dir.Submounts[0])
+	}
+	v.result.Mount = dir.Mount
+	v.result.Used, err = dir.Used(ctx)
+	return err
+}
+
+var errNewWriter = errors.New("a pod has started on the directory meanwhile")
+
+// whilePaused calls do while the pods are paused that can write to the directories in a list. It returns for how long they were paused.
+func (w *Worker) whilePaused(list []*volume, do func() error) (paused time.Duration, err error) {
+	if len(directories(list)) == 0 {
+		return 0, do()
+	}
+	resumers := map[types.UID]func() error{}
+	defer func(began time.Time) {
+		for _, resume := range resumers {
+			err = errors.Join(err, resume())
+		}
+		paused = time.Since(began)
+	}(time.Now())
+	if err := w.pauseWriters(list, resumers); err != nil {
+		return 0, err
+	}
+	count := len(resumers)
+	if err := do(); err != nil {
+		return 0, err
+	}
+	if err := w.pauseWriters(list, resumers); err != nil || len(resumers) == count {
+		return 0, err
+	}
+	return 0, errNewWriter
+}
+
+// pauseWriters pauses the writers that are not in resumers yet, and adds them. It never pauses the pods of other namespaces.
+func (w *Worker) pauseWriters(list []*volume, resumers map[types.UID]func() error) error {
+	for _, p := range w.Pods() {
+		if resumers[p.UID] != nil || !slices.ContainsFunc(directories(list), func(v *volume) bool { return v.isUsedBy(p) }) {
+			continue
+		}
+		switch resume, err := w.Pause(string(p.UID)); {
+		case err == nil:
+			resumers[p.UID] = resume
+		case !errors.Is(err, runtime.ErrNotFound):
+			return fmt.Errorf("pause pod %s: %w", p.Name, err)
+		}
+	}
+	return nil
+}
+
+// restoreDirectory replaces a directory by a backup, or by its former directory.
+func (w *Worker) restoreDirectory(ctx context.Context, v *volume) error {
+	d := v.Directory
+	defer func() {
+		state, _ := w.Directories.Inspect(d.Path, nil) // the error is about a further replacement
+		v.result.HasData = state.HasData
+	}()
+	if err := w.checkDirectory(v); err != nil {
+		return err
+	}
+	err := w.Directories.Replace(ctx, inplace.Replacement{
+		ID:      d.ID,
+		Path:    d.Path,
+		Stamp:   d.Stamp,
+		From:    d.Former,
+		Foreign: d.Foreign,
+		Write: func(ctx context.Context, dir *os.File) error {
+			return v.repository.Restore(ctx, v.Snapshot, sandbox.Volume{Directory: dir})
+		},
+		Check: func(s inplace.State) error {
+			if !slices.Contains(w.Fenced(d.Namespace), d.Path) {
+				return apierr.New(apierr.ErrConflict, "the node has not heard of the restore yet")
+			}
+			return hostdirs.CheckMounted(d.Mount, s.Mount)
+		},
+	})
+	used, inUse := errors.AsType[*inplace.UsedError](err)
+	switch {
+	case !inUse:
+		return err
+	case d.Stamp == "" && used.MountedAt != "" && w.runsOn(v): // the machine has outlived the former cluster
+		v.result.Note = "pods run on its data"
+		return nil
+	default:
+		return apierr.New(apierr.ErrConflict, "%v", used)
+	}
+}
+
+// runsOn reports whether only the namespace's pods have a directory mounted.
+func (w *Worker) runsOn(v *volume) bool {
+	var users []string
+	for _, p := range w.Pods() {
+		if p.Namespace == v.Directory.Namespace && hostdirs.Uses(&p.Spec, v.Directory.Path) {
+			users = append(users, string(p.UID))
+		}
+	}
+	_, err := w.Directories.Inspect(v.Directory.Path, users)
+	used, inUse := errors.AsType[*inplace.UsedError](err)
+	return !inUse || used.MountedAt == ""
+}
