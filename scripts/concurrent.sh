@@ -10,8 +10,9 @@ signs+='|httptest\.|testcluster\.|testkit\.(GRPC|Serve)\(|\.Parallel\(\)'
 # These packages start no goroutines themselves, and their tests are slow with the race detector. It checks the controllers in
 # the tests of internal/controllers, and their concurrent writes in those of internal/reconcile/workload. The tests of
 # kubeapi/render count allocations, to which the detector adds; it checks that package in the tests of internal/kubeapi.
-# node/replication has only pure functions.
-sequential='internal/(testkit/archtest|api/kinds|kubeapi/render|node/replication|controllers/(cronjob|daemonset|deployment|disruption|job|statefulset))'
+# node/replication and health/problems have only pure functions.
+sequential='internal/(testkit/archtest|api/kinds|kubeapi/render|node/replication|health/problems|'
+sequential+='controllers/(cronjob|daemonset|deployment|disruption|job|statefulset))'
 
 module=$(sed -n 's/^module //p' go.mod)
 find client cmd internal examples -name '*_test.go' -not -path '*/node_modules/*' -printf '%h\n' | sort -u | grep -vxE "$sequential" |

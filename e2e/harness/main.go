@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -130,7 +131,7 @@ func prepare(ctx context.Context) (err error) {
 	}
 	// Parallel tests mostly wait for work in the hosts, so run more of them than there are processors.
 	flag.Parse()
-	if err := flag.Set("test.parallel", "6"); err != nil {
+	if err := flag.Set("test.parallel", strconv.Itoa(min(2*runtime.NumCPU(), 6))); err != nil {
 		return err
 	}
 	if Hello, err = testimage.Hello(); err != nil {
