@@ -23,9 +23,10 @@ func (d *controld) newStatus() *health.Server {
 	}{d.nodes, d.calls.Usage}
 	return &health.Server{
 		Store: d.raft, Nodes: nodes, Identify: d.users.Call, Authorize: d.api.Authorize, Log: d.log,
-		Images:  &imageupdates.Checker{Store: d.raft, Nodes: d.nodes},
-		Routes:  d.routes.Compiled,
-		Members: d.memberRoles,
+		Images:       &imageupdates.Checker{Store: d.raft, Nodes: d.nodes},
+		Routes:       d.routes.Compiled,
+		Members:      d.memberRoles,
+		CheckRestore: d.newHistory().CheckRestore,
 		Ask: func(ctx context.Context, address string) (*internalv1.VersionResponse, error) {
 			if address == d.address {
 				return d.cluster.OwnVersion(), nil

@@ -84,7 +84,7 @@ func TestOffsiteStateOlderThanTheData(t *testing.T) {
 	t.Log(d.Sh(testbed.Client, "wherry status || true; wherry history"))
 	d.Sh(testbed.Client, "wherry set image deploy/updated main="+newer)
 	reads("updated")
-	d.Sh(testbed.Client, d.AwaitProblem("default", "ClaimAwaitsChoice").GetRemedy().GetCommand()+" --yes")
+	followRestore(d, "ClaimAwaitsChoice", "default")
 	reads("forgotten")
 	d.Says(testbed.Client, "holds: 0", "sh", "-c", "echo holds: $(wherry get pv -o yaml | grep -c '^ *local.wherry.dev/hold:')")
 }

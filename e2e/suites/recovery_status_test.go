@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/e2e/fixture"
 	"github.com/wherry-project/wherry/e2e/harness"
 	"github.com/wherry-project/wherry/internal/report"
@@ -24,7 +25,25 @@ import (
 // remedy, in which blanks replaces the words in capitals, and returns what that has printed.
 func followRemedy(d *harness.Cluster, reason, namespace string, blanks ...string) string {
 	d.Helper()
-	p := d.AwaitProblem(namespace, reason)
+	return runRemedy(d, d.AwaitProblem(namespace, reason), blanks...)
+}
+
+// followRestore is followRemedy for a restore, which status offers only once the nodes have listed the data.
+func followRestore(d *harness.Cluster, reason, namespace string) {
+	d.Helper()
+	var p *wherryv1.Problem
+	harness.Eventually(d, func() error {
+		p = d.AwaitProblem(namespace, reason)
+		if !strings.Contains(p.GetRemedy().GetCommand(), " restore ") {
+			return fmt.Errorf("status offers no restore: %s. %s", p.GetCause(), p.GetAdvice())
+		}
+		return nil
+	})
+	runRemedy(d, p)
+}
+
+func runRemedy(d *harness.Cluster, p *wherryv1.Problem, blanks ...string) string {
+	d.Helper()
 	d.Logf("%s\n%s: %s", p.GetCause(), p.GetAdvice(), report.Command(p.GetRemedy()))
 	host := testbed.Client
 	for _, step := range p.GetRemedy().GetSteps() { // a testbed has no ssh, and all steps of a remedy run on one host, as root
@@ -77,13 +96,13 @@ func TestStatusStorage(t *testing.T) {
 
 	d.Sh(testbed.Client, "wherry delete pvc/data --wait=false; wherry delete pod -l app=db; wherry wait --for=delete pvc/data")
 	d.Says(testbed.Client, "deleted", "wherry", "volume", "list")
-	followRemedy(d, "MissingClaim", "")
+	followRestore(d, "MissingClaim", "")
 	d.Sh(testbed.Client, isIntact+"; wherry backup now")
 	d.AwaitProblem("", "")
 
 	d.Check(d.Bed.PowerOff(t.Context(), "n1"))
 	d.Prints("wherry -n default restore pvc/data --to last-backup", "wherry cluster nodes remove n1")
-	followRemedy(d, "ClaimLost", "")
+	followRestore(d, "ClaimLost", "")
 	d.Sh(testbed.Client, "wherry wait --timeout=5m --for=delete pod --field-selector spec.nodeName=n1\n"+isIntact)
 	d.AwaitProblem("", "")
 }
@@ -111,7 +130,7 @@ func TestStatusProtectedData(t *testing.T) {
 
 	d.AwaitStamps("default", "data")
 	d.Sh(testbed.Client, remove+create("data", "100Mi"))
-	followRemedy(d, "ClaimBlocked", "")
+	followRestore(d, "ClaimBlocked", "")
 	d.Sh(testbed.Client, hasData)
 	d.AwaitProblem("", "")
 

@@ -303,7 +303,7 @@ func TestOffsiteRemedyAfterUpdate(t *testing.T) {
 		l.Do("wherry volume move d --evict " + from)
 		l.awaitVersion(3)
 		l.Says(testbed.Client, "--to before-update", "sh", "-c", "wherry -n moved status || true")
-		followRemedy(l.Cluster, "UpdateFailed", l.Namespace)
+		followRestore(l.Cluster, "UpdateFailed", l.Namespace)
 		l.awaitVersion(1)
 		l.Prints(`^v1/secret1(\nv1/secret3)+$`, "wherry -n moved exec deployment/app -- cat /d/rows")
 	})

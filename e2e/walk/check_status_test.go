@@ -282,6 +282,8 @@ func (r *recovery) follow(p *wherryv1.Problem, obstacle error) bool {
 		r.edit(false)
 		r.apply("")
 		return r.spend(obstacle, p)
+	case strings.HasSuffix(p.GetRemedy().GetCommand(), " history"): // a restore takes its place once the planner accepts it
+		return r.tolerate(p, age, stuckLimit)
 	case showsMore.MatchString(p.GetRemedy().GetCommand()):
 		return r.tolerate(p, age, stuckLimit) && (wasFollowed || r.runRemedy(p))
 	case p.GetReason() == "ClaimOfOtherVersion" && r.app != nil:

@@ -154,7 +154,7 @@ func printSummary(w io.Writer, status *wherryv1.GetStatusResponse) {
 	switch {
 	case !status.GetHasLeader():
 	case len(members) > 0:
-		rows = append(rows, "Backup   "+report.LastBackup(status))
+		rows = append(rows, "Backup   "+report.BackupLine(status))
 	default:
 		rows = append(rows, "This covers only the objects that you may read.")
 	}

@@ -24,7 +24,7 @@ import (
 
 func whyCommand(s *session) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "why KIND/NAME",
+		Use:   "why KIND/NAME|DIRECTORY",
 		Short: "Follow the trouble of an object to its root cause",
 		Long: "Follow the trouble of an object to its root cause, and show the remedy. " +
 			"The exit code is 1 if the object has a problem.",
@@ -122,10 +122,19 @@ func showChains(ctx context.Context, p problemPrinter, subject string, resp *whe
 	return err
 }
 
-// explainRequest resolves KIND/NAME, or KIND/NAMESPACE/NAME as `wherry status` names an object.
+// explainRequest resolves DIRECTORY, KIND/NAME, or KIND/NAMESPACE/NAME as `wherry status` names an object.
 func explainRequest(config genericclioptions.RESTClientGetter, subject string) (*wherryv1.ExplainObjectRequest, error) {
 	kind, name, _ := strings.Cut(subject, "/")
+	dir, isDirectory, err := parseDirectory(subject)
 	switch {
+	case err != nil:
+		return nil, err
+	case kind == "directory":
+		namespace, dir, _ := strings.Cut(name, "/")
+		return &wherryv1.ExplainObjectRequest{Resource: "directories", Namespace: namespace, Name: dir}, nil
+	case isDirectory:
+		namespace, _, err := config.ToRawKubeConfigLoader().Namespace()
+		return &wherryv1.ExplainObjectRequest{Resource: "directories", Namespace: namespace, Name: dir}, err
 	case subject == "cluster":
 		return &wherryv1.ExplainObjectRequest{Resource: "members"}, nil
 	case kind == "" || name == "":

@@ -103,14 +103,15 @@ func newTestCluster(t *testing.T, receiver string) *testCluster {
 	c.machines.api = c.api
 	c.machines.events = events.New(c.admin, served, "kubelet", "test", discard)
 	c.status = &health.Server{
-		Store:     electedStore{c.store, c.machines},
-		Nodes:     c.machines,
-		Routes:    routefeed.New(c.store).Compiled,
-		Members:   c.machines.memberList,
-		Ask:       c.machines.ask,
-		Identify:  func(context.Context) (api.User, error) { return testcluster.Admin, nil },
-		Authorize: c.api.Authorize,
-		Log:       discard,
+		Store:        electedStore{c.store, c.machines},
+		Nodes:        c.machines,
+		Routes:       routefeed.New(c.store).Compiled,
+		Members:      c.machines.memberList,
+		CheckRestore: c.history().CheckRestore,
+		Ask:          c.machines.ask,
+		Identify:     func(context.Context) (api.User, error) { return testcluster.Admin, nil },
+		Authorize:    c.api.Authorize,
+		Log:          discard,
 	}
 	c.start(append(c.controlLoops(tokens),
 		daemon.Ready("custom resources", func(ctx context.Context) error { return custom.Run(ctx, discard) }),

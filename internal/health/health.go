@@ -17,6 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/outbound"
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/cluster/restoreplan"
 	"github.com/wherry-project/wherry/internal/health/alerts"
 	"github.com/wherry-project/wherry/internal/health/imageupdates"
 	"github.com/wherry-project/wherry/internal/health/problems"
@@ -45,6 +46,8 @@ type Server struct {
 	Images *imageupdates.Checker
 	// Routes returns the member's compiled routes (routefeed.Feed.Compiled).
 	Routes func(*store.Snapshot) (ingresses.Result, error)
+	// CheckRestore returns why the restore of an administrator would be refused (history.Server.CheckRestore).
+	CheckRestore func(context.Context, api.User, restoreplan.Request) error
 	// Members returns the members' names, addresses and roles.
 	Members func() []problems.Member
 	// Ask lets the member at an address describe itself.

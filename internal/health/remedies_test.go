@@ -130,8 +130,8 @@ func TestEveryReasonHasItsRemedyRun(t *testing.T) {
 		_, reason, _ := strings.Cut(s.want, ": ")
 		tested[reason] = true
 	}
-	// A row of the table in TestRemedies, or a call of followRemedy.
-	onRealNodes := regexp.MustCompile(`(?m)^\t+(?:\{|followRemedy\(d, )"(\w+)", `)
+	// A row of the table in TestRemedies, or a call of followRemedy or followRestore.
+	onRealNodes := regexp.MustCompile(`(?m)^\t+(?:\{|followRe(?:medy|store)\(d, )"(\w+)", `)
 	endToEnd := readFile("../../e2e/isolated/recovery_status_test.go") + readFile("../../e2e/suites/recovery_status_test.go")
 	for _, match := range onRealNodes.FindAllStringSubmatch(endToEnd, -1) {
 		tested[match[1]] = true

@@ -11,6 +11,7 @@ func scenarios() []scenario {
 	return slices.Concat(
 		memberScenarios(), nodeScenarios(), podScenarios(), workloadScenarios(), rollbackScenarios(),
 		networkScenarios(), gatewayScenarios(), storageScenarios(), snapshotScenarios(), replicaScenarios(), otherScenarios(),
+		directoryScenarios(),
 	)
 }
 

@@ -34,6 +34,7 @@ import (
 	"github.com/wherry-project/wherry/internal/nodecalls/volumeservice"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/fakebackups"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
@@ -129,13 +130,7 @@ func (c *testCluster) serve(address string) (stop func()) {
 	wherryv1.RegisterClusterServer(rpc, clusterService{cluster: c})
 	wherryv1.RegisterBackupsServer(rpc, backupService{cluster: c})
 	admin := func(context.Context) (api.User, error) { return testcluster.Admin, nil }
-	wherryv1.RegisterHistoryServer(rpc, historyService{&history.Server{
-		Store:     c.store,
-		Nodes:     emptyDisks{},
-		As:        func(u api.User) transfers.Objects { return c.api.As(u) },
-		Identify:  admin,
-		Authorize: c.api.Authorize,
-	}})
+	wherryv1.RegisterHistoryServer(rpc, historyService{c.history()})
 	wherryv1.RegisterVolumesServer(rpc, &volumeservice.Service{
 		Identify:  admin,
 		Authorize: c.api.Authorize,
@@ -161,6 +156,17 @@ func (c *testCluster) serve(address string) (stop func()) {
 	}
 }
 
+func (c *testCluster) history() *history.Server {
+	return &history.Server{
+		Store:      c.store,
+		Nodes:      emptyDisks{},
+		Repository: &fakebackups.Repository{Store: c.store},
+		As:         func(u api.User) transfers.Objects { return c.api.As(u) },
+		Identify:   func(context.Context) (api.User, error) { return testcluster.Admin, nil },
+		Authorize:  c.api.Authorize,
+	}
+}
+
 // historyService does not follow a restore, because the time stands still during a command.
 type historyService struct{ *history.Server }
 
@@ -183,17 +189,23 @@ func (f *firstResponse) Send(resp *wherryv1.RestoreApplicationResponse) error {
 	return io.EOF
 }
 
-// emptyDisks stands for nodes that answer each call with an empty message or stream.
+// emptyDisks stands for nodes without any data.
 type emptyDisks struct{ grpc.ClientStream }
 
 func (d emptyDisks) ClientFor(string, string) internalv1.NodeClient {
 	return internalv1.NewNodeClient(d)
 }
-func (emptyDisks) Responsive(string) bool                                             { return true }
-func (emptyDisks) Invoke(context.Context, string, any, any, ...grpc.CallOption) error { return nil }
-func (emptyDisks) SendMsg(any) error                                                  { return nil }
-func (emptyDisks) CloseSend() error                                                   { return nil }
-func (emptyDisks) RecvMsg(any) error                                                  { return io.EOF }
+func (emptyDisks) Responsive(string) bool { return true }
+func (emptyDisks) SendMsg(any) error      { return nil }
+func (emptyDisks) CloseSend() error       { return nil }
+func (emptyDisks) RecvMsg(any) error      { return io.EOF }
+
+func (emptyDisks) Invoke(_ context.Context, _ string, _, reply any, _ ...grpc.CallOption) error {
+	if directory, ok := reply.(*internalv1.InspectDirectoryResponse); ok {
+		directory.RoomBytes = 1 << 30
+	}
+	return nil
+}
 
 func (d emptyDisks) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
 	return d, nil

@@ -3,16 +3,18 @@ package health
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/prototime"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// maxProblems limits the problems in a response, and also the notes and the certificates.
+// maxProblems limits the problems in a response, and also the notes, the certificates and the paths.
 const maxProblems = 500
 
 // GetStatus implements wherryv1.StatusServer.
@@ -47,6 +49,10 @@ func (s *Server) GetStatus(
 	resp.Problems, resp.ProblemCount = v.problems()
 	notes := found.Notes(may, v.namespace)
 	resp.Notes = notes[:min(len(notes), maxProblems)]
+	found.CheckRestores(ctx, slices.Concat(resp.Problems, resp.Notes), s.planner(ctx))
+	if resp.HasLeader {
+		resp.OmittedPaths = omittedPaths(snap, namespaces)
+	}
 	if resp.ImageUpdates, err = v.imageUpdates(snap); err != nil { // a note must not hide the problems
 		s.Log.Warn("read the results of image checks failed", "err", err)
 	}
@@ -54,8 +60,17 @@ func (s *Server) GetStatus(
 		resp.Members = v.members()
 		resp.LastBackupTime = prototime.Stamp(found.LastBackup)
 		resp.UnprotectedClaimCount = found.ClaimsWithoutBackup
+		resp.UnprotectedDirectoryCount = found.DirectoriesWithoutBackup
 	}
 	return resp, nil
+}
+
+// omittedPaths returns the paths that the backups of some namespaces leave out. It decodes their pods, so it is no part of a search.
+func omittedPaths(snap *store.Snapshot, namespaces []string) (paths []*wherryv1.OmittedPath) {
+	for _, namespace := range namespaces {
+		paths = append(paths, backupcatalog.Omitted(snap, namespace)...)
+	}
+	return paths[:min(len(paths), maxProblems)]
 }
 
 // statusView is a report as one user sees it.

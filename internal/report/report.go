@@ -48,10 +48,15 @@ func Name(s *wherryv1.Subject) string {
 	if s.GetNamespace() != "" {
 		name = s.GetNamespace() + "/" + name
 	}
-	if !consistsOf(name, "-_./:@") { // the name of a role can be any text, and could pass for a remedy
-		name = strconv.Quote(name)
+	return strings.TrimSpace(kind + " " + quoteOdd(name))
+}
+
+// quoteOdd quotes a name with unusual characters. A path or the name of a role can be any text, and could pass for a remedy.
+func quoteOdd(name string) string {
+	if consistsOf(name, "-_./:@") {
+		return name
 	}
-	return strings.TrimSpace(kind + " " + name)
+	return strconv.Quote(name)
 }
 
 // Affected names the first consequences of a problem, or returns "".
@@ -61,8 +66,13 @@ func Affected(p *wherryv1.Problem) string {
 	for _, s := range consequences[:min(len(consequences), maxAffected)] {
 		names = append(names, Name(s))
 	}
+	return andMore(names, int(p.GetConsequenceCount()))
+}
+
+// andMore joins the first names of a longer list.
+func andMore(names []string, total int) string {
 	text := strings.Join(names, ", ")
-	if more := int(p.GetConsequenceCount()) - len(names); more > 0 {
+	if more := total - len(names); more > 0 {
 		return fmt.Sprintf("%s and %d more", text, more)
 	}
 	return text
@@ -95,10 +105,37 @@ func Ago(moment *timestamppb.Timestamp) string {
 // LastBackup says how far back the backups of the whole cluster reach, such as "6h ago; 1 claim never".
 func LastBackup(status *wherryv1.GetStatusResponse) string {
 	text := Ago(status.GetLastBackupTime())
-	if n := status.GetUnprotectedClaimCount(); n > 0 && status.GetLastBackupTime() != nil {
-		return text + "; " + Count(n, "claim") + " never"
+	var never []string
+	if n := status.GetUnprotectedClaimCount(); n > 0 {
+		never = append(never, Count(n, "claim"))
 	}
-	return text
+	if n := status.GetUnprotectedDirectoryCount(); n == 1 {
+		never = append(never, "1 directory")
+	} else if n > 1 {
+		never = append(never, fmt.Sprint(n, " directories"))
+	}
+	if len(never) == 0 || status.GetLastBackupTime() == nil {
+		return text
+	}
+	return text + "; " + strings.Join(never, " and ") + " never"
+}
+
+// BackupLine is LastBackup with the paths that the backups leave out.
+func BackupLine(status *wherryv1.GetStatusResponse) string {
+	if len(status.GetOmittedPaths()) == 0 || status.GetLastBackupTime() == nil {
+		return LastBackup(status)
+	}
+	return LastBackup(status) + "; without " + omittedPaths(status.GetOmittedPaths())
+}
+
+// omittedPaths names the first paths of a list.
+func omittedPaths(list []*wherryv1.OmittedPath) string {
+	const maxPaths = 3
+	var names []string
+	for _, p := range list[:min(len(list), maxPaths)] {
+		names = append(names, fmt.Sprintf("%s (%s)", quoteOdd(p.GetPath()), p.GetNamespace()))
+	}
+	return andMore(names, len(list))
 }
 
 // Sentence turns a cause into a sentence. A cause that begins with a host name keeps its case.

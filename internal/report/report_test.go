@@ -107,7 +107,7 @@ func TestInvalidReceiverIsNotQuoted(t *testing.T) {
 	}
 }
 
-func TestLastBackup(t *testing.T) {
+func TestBackupLine(t *testing.T) {
 	then := timestamppb.New(time.Now().Add(-100 * 24 * time.Hour))
 	tests := []struct {
 		name   string
@@ -116,12 +116,22 @@ func TestLastBackup(t *testing.T) {
 	}{
 		{"everything has a backup", &wherryv1.GetStatusResponse{LastBackupTime: then}, "100d ago"},
 		{"a claim has none", &wherryv1.GetStatusResponse{LastBackupTime: then, UnprotectedClaimCount: 1}, "100d ago; 1 claim never"},
+		{
+			"directories have none",
+			&wherryv1.GetStatusResponse{LastBackupTime: then, UnprotectedClaimCount: 1, UnprotectedDirectoryCount: 2},
+			"100d ago; 1 claim and 2 directories never",
+		},
+		{
+			"a path is left out",
+			&wherryv1.GetStatusResponse{LastBackupTime: then, OmittedPaths: []*wherryv1.OmittedPath{{Namespace: "tv", Path: "/a\nb"}}},
+			`100d ago; without "/a\nb" (tv)`,
+		},
 		{"nothing has a backup", &wherryv1.GetStatusResponse{UnprotectedClaimCount: 1}, "never"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := LastBackup(tt.status); got != tt.want {
-				t.Errorf("LastBackup(%v) = %q, want %q", tt.status, got, tt.want)
+			if got := BackupLine(tt.status); got != tt.want {
+				t.Errorf("BackupLine(%v) = %q, want %q", tt.status, got, tt.want)
 			}
 		})
 	}

@@ -74,7 +74,7 @@ func (s *Site) templateFuncs() template.FuncMap {
 		"timestamp": prototime.Text,
 		"age":       report.Age,
 		"ago":       report.Ago,
-		"backedUp":  report.LastBackup,
+		"backedUp":  report.BackupLine,
 		"image":     imagereport.Image,
 		"newer":     imagereport.Newer,
 		"handling":  imagereport.Handling,

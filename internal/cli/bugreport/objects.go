@@ -18,8 +18,8 @@ import (
 // harmlessProblem lists the problems whose cause quotes no probe, driver, webhook, registry or other server.
 var harmlessProblem = listed(`MemberLost, MemberDiskFull, MemberDiskSlow, MemberConfigInvalid, TwoMembers, NoMajority, NoLeader
 	UpgradeUnfinished, NodeLost, NodeNotReady, NoNodes, NodeCordoned, DiskPressure, MemoryPressure, PIDPressure, DiskUnwritable
-	VolumeDirMissing, VolumeDirFull, ClockSkew, CrashLoop, OutOfMemory, MissingConfig, MissingClaim, Unschedulable
-	WaitingForService, RolledBack, ScaledToZero, NoEndpoints, ClaimLost, ClaimArriving, NoBackups, StuckTerminating
+	VolumeDirMissing, VolumeDirFull, ClockSkew, CrashLoop, OutOfMemory, MissingConfig, Unschedulable
+	WaitingForService, RolledBack, ScaledToZero, NoEndpoints, ClaimArriving, NoBackups, StuckTerminating
 	NoFailover`)
 
 // formatStatus returns the status without remedies, and without the lines of logs that `wherry status` fetches.

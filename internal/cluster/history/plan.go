@@ -34,14 +34,7 @@ func (s *Server) plan(ctx context.Context, user api.User, request restoreplan.Re
 	if err != nil {
 		return restorerecord.Plan{}, err
 	}
-	var silent []string
-	for _, name := range c.nodes() {
-		if known[name].err != nil {
-			silent = append(silent, name)
-		} else {
-			c.add(known[name].copies)
-		}
-	}
+	silent := c.addAnswers(known)
 	history, err := c.history(request.Subject)
 	if err != nil {
 		return restorerecord.Plan{}, err
@@ -52,6 +45,19 @@ func (s *Server) plan(ctx context.Context, user api.User, request restoreplan.Re
 		from.Repository = s.Repository
 	}
 	return restoreplan.Make(ctx, from, request)
+}
+
+// addAnswers adds the copies of the nodes that have just answered, and returns the other nodes.
+func (c *catalog) addAnswers(known map[string]holdings) []string {
+	var silent []string
+	for _, name := range c.nodes() {
+		if known[name].err != nil {
+			silent = append(silent, name)
+		} else {
+			c.add(known[name].copies)
+		}
+	}
+	return silent
 }
 
 // disks reaches the nodes, except for some that have just failed to answer.

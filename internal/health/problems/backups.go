@@ -40,23 +40,30 @@ func checkBackups(s *search) {
 		if entry.Claim != nil {
 			key = claimKey(entry.Claim.Namespace, entry.Claim.Name)
 			name = entry.Claim.Name
+		} else if entry.Directory != nil {
+			key = directoryKey(entry.Namespace(), entry.DataName())
 		}
 		for _, p := range catalog.Problems(entry, s.now) {
 			f := s.add(&Finding{Key: key, Reason: p.Reason, Since: p.Since, Cause: p.Message})
 			classifyBackupProblem(f, name)
 			if f.Reason != backupcatalog.BackupNotConsistent {
 				blameBackupProblem(s, f, nodeKey(host))
+				if entry.Directory != nil {
+					f.blame(s.failure(nodeKey(entry.Node)))
+				}
 			}
 		}
 	}
 }
 
-// dateBackups records how far back the backups of the state and of all claims reach.
+// dateBackups records how far back the backups of the state, the claims and the directories reach.
 func dateBackups(s *search, catalog *backupcatalog.Catalog) {
 	s.LastBackup = catalog.State().Backup.Succeeded
-	for _, entry := range catalog.Claims() {
+	for _, entry := range catalog.Data() {
 		switch last := entry.Backup.Succeeded; {
 		case !entry.Current(), entry.OptedOut():
+		case last.IsZero() && entry.Directory != nil:
+			s.DirectoriesWithoutBackup++
 		case last.IsZero():
 			s.ClaimsWithoutBackup++
 		case last.Before(s.LastBackup):
@@ -71,6 +78,9 @@ func classifyBackupProblem(f *Finding, name string) {
 	case backupcatalog.DrillFailed, backupcatalog.DrillOverdue:
 		f.Aspect = aspectDrill
 		f.Advice = "If data are damaged, first run `wherry backup now CLAIM --new`. Try again"
+		if f.Resource == Directories {
+			f.Advice = "If data are damaged, first run `wherry backup now DIRECTORY --new`. Try again"
+		}
 		f.Remedy = remedy.Wherry(f.Key.Namespace, "backup drill %s", remedy.Name(name))
 	case backupcatalog.RetentionFailed:
 		f.Aspect = aspectRetention
@@ -100,7 +110,11 @@ func blameBackupProblem(s *search, f *Finding, host api.Key) {
 
 // checkNoBackups reports missing backups once there are data to lose.
 func checkNoBackups(s *search) {
-	var created []time.Time
+	what := "claims"
+	created := directoriesWantedSince(s)
+	if len(created) > 0 {
+		what = "applications"
+	}
 	for _, c := range each[*corev1.PersistentVolumeClaim](s, volumeClaims, "") {
 		if v := localVolume(s, c); v != nil && wantsBackups(s, c) {
 			created = append(created, v.CreationTimestamp.Time)
@@ -114,11 +128,25 @@ func checkNoBackups(s *search) {
 		Aspect:  aspectBackup,
 		Reason:  "NoBackups",
 		Since:   slices.MinFunc(created, time.Time.Compare),
-		Cause:   "no backups are set up, so the data of its claims would be lost with a disk",
+		Cause:   "no backups are set up, so the data of its " + what + " would be lost with a disk",
 		Advice:  "Set them up",
 		Remedy:  remedy.Local("wherry backup configure REPOSITORY"),
 		Routine: true,
 	})
+}
+
+// directoriesWantedSince returns the creation times of the pods that name directories for backups. As in the catalog, a template
+// alone does not count.
+func directoriesWantedSince(s *search) (created []time.Time) {
+	for at, users := range backupcatalog.Named(s.snap, "") {
+		if metadataOf(s.snap, namespaceKey(at.Namespace)).GetAnnotations()[claims.BackupSchedule] == claims.Never {
+			continue
+		}
+		for _, pod := range users {
+			created = append(created, pod.CreationTimestamp.Time)
+		}
+	}
+	return created
 }
 
 // wantsBackups reports whether a claim outlives its pods, and neither it nor its namespace has opted out.

@@ -34,7 +34,7 @@ func checkClaims(s *search) {
 				Reason:   "ClaimLost",
 				Cause:    "its PersistentVolume was deleted",
 				Advice:   "Bring back its newest data",
-				Remedy:   undeleteClaim(key),
+				Remedy:   undeleteClaim(s, key),
 				Critical: true,
 			})
 		case c.Status.Phase != corev1.ClaimBound:
@@ -210,7 +210,7 @@ func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 			Reason:   "ClaimLost",
 			Cause:    "its data are on a node that has left the cluster",
 			Advice:   "Join that machine again, or restore the data on another node",
-			Remedy:   restoreBackup(key),
+			Remedy:   restoreBackup(s, key),
 			Critical: true,
 		})
 	case short != nil:

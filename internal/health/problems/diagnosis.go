@@ -79,7 +79,7 @@ func (t troubledPod) cannotRun(unavailableClaim, nodeDown *Finding) *Finding {
 	case t.pod.Spec.NodeName == "":
 		return t.unscheduled()
 	default:
-		return nil
+		return t.fenced()
 	}
 }
 

@@ -4,12 +4,15 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 // TestOldWarningsChangeNothing gives every object of every case a Warning from two days ago, with each reason
@@ -183,3 +186,31 @@ func TestLastBackupIsTheOldest(t *testing.T) {
 		})
 	}
 }
+
+func TestLastBackupIncludesDirectories(t *testing.T) {
+	fault := readYAML[map[string]patch]("edges.yaml")["directory whose backup and drill fail"]
+	if r := broken(t, fault); r.DirectoriesWithoutBackup != 1 || r.ClaimsWithoutBackup != 0 {
+		t.Errorf("%d directories and %d claims have no backup, want 1 and 0", r.DirectoriesWithoutBackup, r.ClaimsWithoutBackup)
+	}
+	then := noon.Add(-9 * time.Hour)
+	if r := broken(t, fault, patch{"directory": patch{"backup": patch{"succeeded": then}}}); !r.LastBackup.Equal(then) {
+		t.Errorf("the last backup is of %v, want %v", r.LastBackup, then)
+	}
+}
+
+func TestNoRestoreBypassesThePlanner(t *testing.T) {
+	for name, cluster := range fixtures() {
+		r := findIn(t, cluster)
+		for _, f := range r.Findings {
+			p := f.describe(Everything)
+			r.CheckRestores(t.Context(), []*wherryv1.Problem{p}, nil)
+			for _, command := range append(inlineCommand.FindAllString(p.Advice, -1), p.GetRemedy().GetCommand()) {
+				if restoreCommand.MatchString(command) && !strings.HasSuffix(command, "--cancel") {
+					t.Errorf("%s: %s is offered without a plan", name, command)
+				}
+			}
+		}
+	}
+}
+
+var restoreCommand = regexp.MustCompile(`wherry( -n \S+)? restore`)

@@ -127,6 +127,11 @@ func changesOf(name string, fields any) []store.Change {
 		return []store.Change{putRecord(backupcatalog.RecoveryKey, fields)}
 	case "restore":
 		return []store.Change{putRecord(api.Key{Resource: restorerecord.Resource, Name: "shop"}, []any{fields})}
+	case "restores":
+		return []store.Change{putRecord(api.Key{Resource: restorerecord.Resource, Name: "shop"}, fields.(patch)["all"])}
+	case "directory":
+		series := decodeAs[backupcatalog.Series](fields)
+		return []store.Change{putRecord(backupcatalog.Config{ID: "id"}.Key(series.Name), series)}
 	case "series":
 		return putBackups(fields)
 	default:

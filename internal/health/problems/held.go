@@ -21,7 +21,7 @@ func heldFinding(s *search, key api.Key, v *corev1.PersistentVolume) *Finding {
 	case hold.Reason == claims.OtherVersion:
 		return otherVersionFinding(s, key, v)
 	case hold.Reason == claims.Choosing:
-		return choiceFinding(key, v, hold)
+		return choiceFinding(s, key, v, hold)
 	case len(hold.Nodes) == 0:
 		return nil // it counts as arriving
 	}
@@ -39,7 +39,7 @@ func heldFinding(s *search, key api.Key, v *corev1.PersistentVolume) *Finding {
 	return f
 }
 
-func choiceFinding(key api.Key, v *corev1.PersistentVolume, hold claims.Hold) *Finding {
+func choiceFinding(s *search, key api.Key, v *corev1.PersistentVolume, hold claims.Hold) *Finding {
 	f := &Finding{
 		Key:      key,
 		Reason:   "ClaimAwaitsChoice",
@@ -59,7 +59,7 @@ func choiceFinding(key api.Key, v *corev1.PersistentVolume, hold claims.Hold) *F
 	f.refine(detail, volumeKey(v.Name))
 	if len(hold.Choices) > 0 && !hold.Choices[0].Present {
 		f.Advice = "`wherry history` shows all copies, and " + acceptData(v).Inline() + " keeps the claim as it is. To use the newest copy"
-		f.Remedy = adoptChoice(key, hold.Choices[0])
+		f.Remedy = adoptChoice(s, key, hold.Choices[0])
 	}
 	return f
 }

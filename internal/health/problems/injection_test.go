@@ -96,14 +96,19 @@ var (
 	plainWord     = regexp.MustCompile(`[-.\w]+`)
 )
 
-// commandsFor returns the remedies of a whole cluster's findings, and the commands within their advice.
-func commandsFor(t *testing.T, cluster patch) []string {
+// findIn returns the report about a whole cluster.
+func findIn(t *testing.T, cluster patch) *Report {
 	nothing := patch{}
 	for entry := range healthy() {
 		nothing[entry] = nil
 	}
+	return findWithOperators(t, nothing, cluster)
+}
+
+// commandsFor returns the remedies of a whole cluster's findings, and the commands within their advice.
+func commandsFor(t *testing.T, cluster patch) []string {
 	var commands []string
-	for _, f := range findWithOperators(t, nothing, cluster).Findings {
+	for _, f := range findIn(t, cluster).Findings {
 		for _, may := range []MayRead{Everything, inShop} {
 			p := f.describe(may)
 			if line := report.Name(p.Object) + p.Advice; strings.Contains(line, "\n") {

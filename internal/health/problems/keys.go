@@ -5,6 +5,9 @@ import "github.com/wherry-project/wherry/internal/api"
 // Members is the resource in the keys of members. The key without a name stands for the cluster.
 const Members = "members"
 
+// Directories is the resource in the keys of the nodes' directories, whose names are NODE:PATH.
+const Directories = "directories"
+
 // The resources that the rules read.
 const (
 	pods                   = "pods"
@@ -48,5 +51,7 @@ func namespaceKey(name string) api.Key { return keyOf(namespaces, "", name) }
 func volumeKey(name string) api.Key { return keyOf(volumes, "", name) }
 
 func claimKey(namespace, name string) api.Key { return keyOf(volumeClaims, namespace, name) }
+
+func directoryKey(namespace, name string) api.Key { return keyOf(Directories, namespace, name) }
 
 func serviceKey(namespace, name string) api.Key { return keyOf(services, namespace, name) }

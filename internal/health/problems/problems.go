@@ -31,6 +31,7 @@ var rules = []func(*search){
 	checkClocks,
 	checkUpgrade,
 	checkRestores,
+	checkLostDirectories,
 	checkClaims,
 	checkClaimSpace,
 	checkRetainedData,
@@ -59,7 +60,7 @@ var rules = []func(*search){
 // Examines reports whether a rule looks at the objects of a resource. A stuck deletion is noticed for all.
 func Examines(resource string) bool {
 	switch resource {
-	case Members, nodes, pods, volumeClaims, services, view.Ingresses, autoscalers, migrations,
+	case Members, Directories, nodes, pods, volumeClaims, services, view.Ingresses, autoscalers, migrations,
 		deployments, replicaSets, replicationControllers, statefulSets, daemonSets, jobs, cronJobs,
 		apiServices, mutatingWebhooks, validatingWebhooks:
 		return true

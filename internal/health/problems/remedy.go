@@ -10,6 +10,7 @@ import (
 	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/routecompiler/view"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // joinNode and joinMember return the remedies for a missing node and a missing member.
@@ -38,6 +39,9 @@ func inspect(key api.Key) *remedy.Remedy {
 	if key.Resource == Members {
 		return remedy.Local("wherry cluster members list")
 	}
+	if key.Resource == Directories {
+		return listPoints(key.Namespace)
+	}
 	list := remedy.Wherry(key.Namespace, "get %s", remedy.Resource(key.Resource))
 	for _, command := range []*remedy.Remedy{describeObject(key), list} {
 		if command.Valid() {
@@ -49,6 +53,10 @@ func inspect(key api.Key) *remedy.Remedy {
 
 // target returns an object as an argument of wherry, such as "pvc/data".
 func target(object api.Key) remedy.Value {
+	if object.Resource == Directories {
+		d, _ := hostdirs.Parse(object.Name)
+		return remedy.Format("%s:%s", remedy.Machine(d.Node), remedy.Path(d.Path))
+	}
 	return targetAs(cmp.Or(shortNames[object.Resource], object.Resource), object.Name)
 }
 

@@ -117,7 +117,7 @@ func (c replicatedClaim) explainRestore(f *Finding, outage, repair string) {
 		f.refine(outage+", and no available node has a complete copy", c.volume)
 		f.blame(c.down(c.Primary))
 	}
-	f.suggest(strings.Join(advice, ". ")+". Otherwise restore the data", restoreBackup(c.key))
+	f.suggest(strings.Join(advice, ". ")+". Otherwise restore the data", restoreBackup(c.search, c.key))
 }
 
 // outage says why the primary does not serve the claim, and how that can end without loss.

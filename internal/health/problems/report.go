@@ -14,14 +14,17 @@ type Report struct {
 	Certificates []*wherryv1.ServedCertificate
 	// Counts has the numbers of nodes, pods and claims, by keys without a name.
 	Counts map[api.Key]*wherryv1.Count
-	// LastBackup is the oldest among the last backups of the state and of the claims, or zero if the state has
-	// none. It leaves out the ClaimsWithoutBackup.
-	LastBackup          time.Time
-	ClaimsWithoutBackup int32
+	// LastBackup is the oldest among the last backups of the state and of the data, or zero if the state has
+	// none. It leaves out the claims and directories without a backup.
+	LastBackup               time.Time
+	ClaimsWithoutBackup      int32
+	DirectoriesWithoutBackup int32
 	// Unready has the custom resources that have failed and have not been ready since, by UID.
 	Unready map[string]Failure
 	// of has the findings by object.
 	of map[api.Key][]*Finding
+	// restores has the requests of the remedies that begin a restore, by their commands.
+	restores map[string]Restore
 }
 
 // Continue dates the findings whose beginning no object records: they keep their time from the

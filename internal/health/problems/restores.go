@@ -2,39 +2,69 @@ package problems
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/report/remedy"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
-// checkRestores reports the restores that have failed or are stuck: for each of their claims, or else for their namespace.
+// checkRestores reports the restores that have failed or are stuck: for each of their claims and directories, or else for their namespace.
 func checkRestores(s *search) {
 	for stored := range s.snap.Scan(restorerecord.Resource, "", api.Key{}) {
 		log, err := restorerecord.Load(s.snap, stored.Name)
 		if err != nil {
 			log.Restores = []*restorerecord.Restore{{Phase: restorerecord.Preparing, Problem: err.Error()}}
 		}
-		for _, r := range log.Restores {
-			if !r.Closed() && r.Problem != "" {
-				reportRestore(s, stored.Name, r)
+		open := slices.DeleteFunc(log.Restores, (*restorerecord.Restore).Closed)
+		for _, r := range open {
+			if r.Problem != "" {
+				reportRestore(s, stored.Name, r, len(open) == 1)
 			}
+		}
+		for _, r := range open {
+			noteFences(s, stored.Name, r)
 		}
 	}
 }
 
-func reportRestore(s *search, namespace string, r *restorerecord.Restore) {
+// reportRestore reports one restore. Unless it is the only open restore, the remedy must not cancel all restores of the namespace.
+func reportRestore(s *search, namespace string, r *restorerecord.Restore, isOnly bool) {
 	var first *Finding
-	for _, claim := range r.Names() {
-		if key := claimKey(namespace, claim); s.exists(key) {
-			f := restoreFinding(key, r, cancelRestoreOf(key))
-			f.Parent = first
-			first = cmp.Or(first, s.add(f))
+	for _, name := range r.Names() {
+		key := dataKey(namespace, name)
+		if key.Resource != Directories && !s.exists(key) {
+			continue
 		}
+		cancel := cancelRestoreOf(key)
+		if isOnly && !cancel.Valid() {
+			cancel = cancelRestores(namespace)
+		}
+		f := restoreFinding(key, r, cancel)
+		f.Parent = first
+		first = cmp.Or(first, s.add(f))
 	}
-	if first == nil {
-		s.add(restoreFinding(api.Key{Resource: "namespaces", Name: namespace}, r, cancelRestores(namespace)))
+	if first != nil {
+		return
 	}
+	f := s.add(restoreFinding(namespaceKey(namespace), r, cancelRestores(namespace)))
+	f.Aspect = aspectRestore + Aspect(r.ID)
+	switch {
+	case isOnly:
+	case len(r.Names()) > 0:
+		f.Remedy = cancelRestoreOf(dataKey(namespace, r.Names()[0]))
+	default:
+		f.Advice += ", and also to end the other restores of the namespace"
+	}
+}
+
+// dataKey returns the key of a claim, or of a directory with the name NODE:PATH.
+func dataKey(namespace, name string) api.Key {
+	if _, isDirectory := hostdirs.Parse(name); isDirectory {
+		return directoryKey(namespace, name)
+	}
+	return claimKey(namespace, name)
 }
 
 func restoreFinding(key api.Key, r *restorerecord.Restore, cancel *remedy.Remedy) *Finding {

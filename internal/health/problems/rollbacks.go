@@ -8,7 +8,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/report/remedy"
-	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
@@ -67,11 +66,6 @@ func requesting(workload api.Key, verb rollback.Verb, subject string) *remedy.Re
 	return remedy.Wherry(workload.Namespace, "annotate %s --overwrite "+rollback.RequestAnnotation+"=%s", target(workload), request)
 }
 
-// undoWithData returns the command for a rollback with data. It also holds if a tool applies the undone template again.
-func undoWithData(workload api.Key) *remedy.Remedy {
-	return remedy.Wherry(workload.Namespace, "restore %s --to "+points.LastUpdate, target(workload))
-}
-
 func reportDelay(s *search, w rollback.Workload, r rollback.Record) {
 	key := w.Key()
 	d := r.Delay
@@ -90,7 +84,7 @@ func reportDelay(s *search, w rollback.Workload, r rollback.Record) {
 			f.suggest("Apply the newer template again. Only if the old version can read the new data", proceed)
 			return
 		}
-		f.suggest("If the old version can read the new data, run "+proceed.Inline()+". To return to the old data too", undoWithData(key))
+		f.suggest("If the old version can read the new data, run "+proceed.Inline()+". To return to the old data too", undoWithData(s, key))
 	case d.Outages > 0:
 		f.suggest("To update without a snapshot, run "+proceed.Inline()+". Otherwise remove the cause, and try again",
 			requesting(key, rollback.Retry, d.Revision))
@@ -127,7 +121,7 @@ func reportFailedUpdate(s *search, w rollback.Workload, r rollback.Record, obsta
 	}
 	f.Reason = "UpdateFailed"
 	if noWayBack == nil {
-		f.suggest(undoAdvice, undoWithData(key))
+		f.suggest(undoAdvice, undoWithData(s, key))
 	}
 }
 

@@ -47,7 +47,7 @@ func (t troubledPod) unscheduled() *Finding {
 		f.Reason = "MissingClaim"
 		f.Cause = "its claim " + claim + " does not exist"
 		f.Advice = "Create the claim or, if it was deleted, bring it back"
-		f.Remedy = undeleteClaim(claimKey(t.key.Namespace, claim))
+		f.Remedy = undeleteClaim(s, claimKey(t.key.Namespace, claim))
 	case len(s.allNodes) == 0:
 		f.blame(reportNoNodes(s, f.Since))
 	case !t.explainDevices(f, verdict):

@@ -47,6 +47,8 @@ type search struct {
 	templates map[string][]template
 	// kinds indexes the stored kinds at its first call.
 	kinds func() map[schema.GroupKind]*api.Kind
+	// fences has the directories on which no pod may start, by namespace.
+	fences map[string][]fence
 	// changes has the remedies that change an object.
 	changes map[*remedy.Remedy]change
 
@@ -81,6 +83,7 @@ func newSearch(snap *store.Snapshot, observed Observations, now time.Time) *sear
 			Observations: observed,
 			Counts:       map[api.Key]*wherryv1.Count{},
 			Unready:      map[string]Failure{},
+			restores:     map[string]Restore{},
 			of:           map[api.Key][]*Finding{},
 		},
 		snap:      snap,
@@ -89,6 +92,7 @@ func newSearch(snap *store.Snapshot, observed Observations, now time.Time) *sear
 		events:    sync.OnceValue(func() eventIndex { return indexEvents(snap) }),
 		templates: map[string][]template{},
 		kinds:     sync.OnceValue(func() map[schema.GroupKind]*api.Kind { return storedKinds(snap) }),
+		fences:    map[string][]fence{},
 		changes:   map[*remedy.Remedy]change{},
 	}
 	s.devices = sync.OnceValue(func() *deviceIndex { return indexDevices(s) })
@@ -123,6 +127,9 @@ func (s *search) complete(f *Finding) {
 func (s *search) kindOf(key api.Key) string {
 	if kind, ok := s.snap.Codec().Kinds().ByKey(key.Resource); ok {
 		return kind.Kind
+	}
+	if key.Resource == Directories {
+		return "Directory"
 	}
 	if key.Name == "" {
 		return "Cluster"

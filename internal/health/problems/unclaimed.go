@@ -191,7 +191,7 @@ func blockedClaim(s *search, key api.Key, short *spaceShortage, isNew bool) *Fin
 	}
 	if former, found := s.unclaimed().predecessor(key); found && isNew {
 		f.suggest("It would begin empty. If you want that, "+otherwise+", or remove these data for good with "+f.Remedy.Inline()+
-			". To give it the data of the deleted claim with its name", undeleteData(former.UnclaimedData))
+			". To give it the data of the deleted claim with its name", undeleteData(s, former.UnclaimedData))
 	}
 	f.refine(cause, nodeKey(short.node))
 	return f
@@ -235,7 +235,7 @@ func notePredecessor(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 	}
 	f.refine(fmt.Sprintf("%s, and the trash of node %s has %s of %s", f.Cause, former.node, claims.FormatSize(former.Bytes), owner),
 		nodeKey(former.node))
-	f.suggest("If it should have these data", undeleteData(former.UnclaimedData))
+	f.suggest("If it should have these data", undeleteData(s, former.UnclaimedData))
 	s.add(f)
 }
 
@@ -280,9 +280,9 @@ func noteRetained(s *search, d unclaimedData, purge string, source api.Key) {
 	f := newNote(key, aspectUnclaimed+Aspect(d.Volume), "DataUnclaimed", "there are data that no claim names")
 	f.refine(fmt.Sprintf("node %s retains %s as volume %s, which no claim names", d.node, claims.FormatSize(d.Bytes), d.Volume), source)
 	if s.exists(key) {
-		f.suggest(purge+". To give them to a new claim", adoptData(d.UnclaimedData))
+		f.suggest(purge+". To give them to a new claim", adoptData(s, d.UnclaimedData))
 	} else {
-		f.suggest(purge+". To bring the claim back", undeleteData(d.UnclaimedData))
+		f.suggest(purge+". To bring the claim back", undeleteData(s, d.UnclaimedData))
 	}
 	s.add(f)
 }

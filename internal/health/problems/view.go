@@ -41,7 +41,7 @@ func (r *Report) Problems(may MayRead, namespace string) []Problem {
 		if r.NoLeader {
 			return true // the only finding is the missing leader, which affects every user and namespace
 		}
-		inScope := namespace == "" || f.Namespace == namespace
+		inScope := namespace == "" || f.Namespace == namespace || f.Key == namespaceKey(namespace)
 		return inScope && may(f.Key)
 	}
 	var roots []*Finding

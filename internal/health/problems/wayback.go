@@ -1,6 +1,7 @@
 package problems
 
 import (
+	"cmp"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -13,10 +14,48 @@ import (
 
 // This file has all remedies that bring data back, or give them up.
 
-// restoreBackup gives a claim its newest backup.
-func restoreBackup(claim api.Key) *remedy.Remedy {
-	return remedy.Wherry(claim.Namespace, "restore %s --to "+points.LastBackup, target(claim))
+// Restore is what a remedy asks of the planner of restores. Point and Node may be empty.
+type Restore struct {
+	Subject     api.Key
+	Point, Node string
 }
+
+// offer returns the command for a restore, and records its request for Report.CheckRestores.
+func offer(s *search, subject api.Key, point, node remedy.Value) *remedy.Remedy {
+	request := Restore{Subject: subject, Point: point.String(), Node: node.String()}
+	command := remedy.Wherry(subject.Namespace, "restore %s", target(subject))
+	if request.Point != "" {
+		command = command.With("--to %s", point)
+	}
+	if request.Node != "" {
+		command = command.With("--node %s", node)
+	}
+	s.restores[command.String()] = request
+	return command
+}
+
+// restoreTo returns a claim or a workload to a point.
+func restoreTo(s *search, subject api.Key, point remedy.Value) *remedy.Remedy {
+	return offer(s, subject, point, remedy.Value{})
+}
+
+// restoreOn brings the directory of a removed node back on another node.
+func restoreOn(s *search, directory api.Key, node string) *remedy.Remedy {
+	return offer(s, directory, remedy.Value{}, remedy.Machine(node))
+}
+
+// restoreBackup gives a claim its newest backup.
+func restoreBackup(s *search, claim api.Key) *remedy.Remedy {
+	return restoreTo(s, claim, remedy.Format(points.LastBackup))
+}
+
+// undoWithData returns the command for a rollback with data. It also holds if a tool applies the undone template again.
+func undoWithData(s *search, workload api.Key) *remedy.Remedy {
+	return restoreTo(s, workload, remedy.Format(points.LastUpdate))
+}
+
+// listPoints shows the restore points of a namespace.
+func listPoints(namespace string) *remedy.Remedy { return remedy.Wherry(namespace, "history") }
 
 // listBackups shows the backups of a claim, among its other restore points.
 func listBackups(claim api.Key) *remedy.Remedy {
@@ -27,23 +66,25 @@ func listBackups(claim api.Key) *remedy.Remedy {
 func listAllVolumes() *remedy.Remedy { return remedy.Local("wherry volume list -A") }
 
 // undeleteClaim gives a claim that was deleted, or has lost its volume, its newest data.
-func undeleteClaim(claim api.Key) *remedy.Remedy {
-	return remedy.Wherry(claim.Namespace, "restore %s", target(claim))
+func undeleteClaim(s *search, claim api.Key) *remedy.Remedy {
+	return restoreTo(s, claim, remedy.Value{})
 }
 
 // undeleteData gives data back to the claim that they had, whether or not that exists again.
-func undeleteData(d claims.UnclaimedData) *remedy.Remedy {
-	return undeleteClaim(claimKey(d.Namespace, d.Claim)).With("--to %s", remedy.Name(d.Volume))
+func undeleteData(s *search, d claims.UnclaimedData) *remedy.Remedy {
+	return restoreTo(s, claimKey(d.Namespace, d.Claim), remedy.Name(d.Volume))
 }
 
-// adoptData gives data to a new claim.
-func adoptData(d claims.UnclaimedData) *remedy.Remedy {
-	return remedy.Wherry(d.Namespace, "restore CLAIM --to %s", remedy.Name(d.Volume))
+// adoptData gives data to a new claim. The user chooses its name, so the planner gets the volume's name in its place.
+func adoptData(s *search, d claims.UnclaimedData) *remedy.Remedy {
+	command := remedy.Wherry(d.Namespace, "restore CLAIM --to %s", remedy.Name(d.Volume))
+	s.restores[command.String()] = Restore{Subject: claimKey(cmp.Or(d.Namespace, corev1.NamespaceDefault), d.Volume), Point: d.Volume}
+	return command
 }
 
 // adoptChoice gives a held claim one of the copies among which a person must choose.
-func adoptChoice(claim api.Key, c claims.Choice) *remedy.Remedy {
-	return undeleteClaim(claim).With("--to %s@%s", remedy.Name(c.Volume), remedy.Machine(c.Node))
+func adoptChoice(s *search, claim api.Key, c claims.Choice) *remedy.Remedy {
+	return restoreTo(s, claim, remedy.Format("%s@%s", remedy.Name(c.Volume), remedy.Machine(c.Node)))
 }
 
 // cancelRestores ends the unfinished and failed restores of a namespace.
@@ -51,9 +92,9 @@ func cancelRestores(namespace string) *remedy.Remedy {
 	return remedy.Wherry(namespace, "restore --cancel")
 }
 
-// cancelRestoreOf ends the unfinished or failed restore of a claim.
-func cancelRestoreOf(claim api.Key) *remedy.Remedy {
-	return remedy.Wherry(claim.Namespace, "restore %s --cancel", target(claim))
+// cancelRestoreOf ends the unfinished or failed restore of a claim or a directory.
+func cancelRestoreOf(data api.Key) *remedy.Remedy {
+	return remedy.Wherry(data.Namespace, "restore %s --cancel", target(data))
 }
 
 // acceptData lets pods start on the present data of a held volume.

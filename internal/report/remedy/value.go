@@ -50,6 +50,11 @@ func Machine(text string) Value {
 	return checked(wherryv1.ArgumentPart_TYPE_MACHINE, text, isName(text, "-._"))
 }
 
+// Path returns the absolute path that names a directory.
+func Path(text string) Value {
+	return checked(wherryv1.ArgumentPart_TYPE_NAME, text, strings.HasPrefix(text, "/") && isWord(text, "-._/"))
+}
+
 // Key returns the key of a label, an annotation, a taint, a request or an entry of data.
 func Key(text string) Value {
 	return checked(wherryv1.ArgumentPart_TYPE_KEY, text, text != "" && isWord(text, "-._/"))

@@ -85,8 +85,8 @@ func (r *Repository) FindBackup(_ context.Context, namespace, claim, id string) 
 	if err != nil {
 		return backupcatalog.Found{}, err
 	}
-	for _, e := range catalog.Claims() {
-		if e.Claim.Namespace != namespace || e.Claim.Name != claim {
+	for _, e := range catalog.Data() {
+		if e.Namespace() != namespace || e.DataName() != claim {
 			continue
 		}
 		for _, g := range slices.Backward(e.Generations) {

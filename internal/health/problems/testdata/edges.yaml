@@ -574,3 +574,69 @@ restore that has failed halfway:
   restore: {phase: Failed, mixed: true, problem: a pack is damaged, plan: {steps: [{claim: data}]}}
 restore that has failed before its claim exists:
   restore: {phase: Failed, problem: exceeded quota, plan: {steps: [{claim: gone}]}}
+restores that have failed before their claims exist:
+  restores:
+    all:
+    - {id: A, phase: Failed, problem: exceeded quota, plan: {steps: [{claim: gone}]}}
+    - {id: B, phase: Failed, problem: a webhook refuses}
+
+directory without backups:
+  settings: null
+  claim: null
+  pod: &namesFiles
+    metadata: {annotations: {wherry.dev/backup-directories: files}}
+    spec:
+      containers: [{name: main, volumeMounts: [{name: files, mountPath: /files}]}]
+      volumes: [{name: files, hostPath: {path: /srv/files}}]
+directory whose backup is overdue: &withFiles
+  settings: null
+  ingress: null
+  pod: *namesFiles
+  series: {state: *recent, claim: *recent}
+directory whose backup and drill fail:
+  <<: *withFiles
+  directory: &filesSeries
+    name: shop_files_1
+    node: n1
+    namespaceUID: Namespace/shop
+    volumeUID: "da7fdd566e40d3b29dcba04f"
+    directory: {namespace: shop, path: /srv/files}
+    generations: [{time: "2030-01-01T09:00:00Z"}]
+    backup: {inconsistent: true, error: "saved, but not consistent: files have changed"}
+    drill: {failures: 1, error: a pack is damaged}
+directory on a lost node: {<<: *withFiles, like: node lost}
+directory that is being restored:
+  pod: &awaitsFiles {<<: *namesFiles, status: {phase: Pending, conditions: []}}
+  slice: {endpoints: []}
+  restore: {phase: Transferring, plan: &filesPlan {steps: [{directory: {path: /srv/files}, target: {node: n1}}]}}
+directory whose restore has failed beside others:
+  pod: *awaitsFiles
+  restores:
+    all:
+    - {phase: Transferring, plan: {steps: [{directory: {path: /srv/files/a}, target: {node: n1}}]}}
+    - {phase: Failed, mixed: true, problem: a pack is damaged, plan: *filesPlan}
+    - {phase: Failed, mixed: true, problem: no room, plan: {steps: [{directory: {path: /srv/files}, target: {node: n2}}]}}
+directory with a command as its path:
+  restore: {phase: Failed, problem: no room, plan: {steps: [{directory: {path: /srv/$(payload)}, target: {node: n1}}]}}
+directory of a restored cluster without its node: &lostFiles
+  <<: *withFiles
+  directory: &goodFiles {<<: *filesSeries, backup: {succeeded: "2030-01-01T09:00:00Z"}, drill: {}}
+  recovery: {awaited: [n1], directories: &lostList [{series: shop_files_1, namespace: shop, path: /srv/files}]}
+directory of a restored cluster without its repository:
+  <<: *lostFiles
+  pod: *awaitsFiles
+  recovery: {directories: *lostList}
+  event:
+    kind: Event
+    metadata: {name: e}
+    involvedObject: {uid: Pod/web-1-a}
+    type: Warning
+    reason: RestoreFailed
+    message: the repository is missing
+    lastTimestamp: "2030-01-01T11:59:00Z"
+directory of a restored cluster whose node was removed:
+  <<: *lostFiles
+  pod: {}
+  deployment: {spec: {template: *namesFiles}}
+  directory: {<<: *goodFiles, node: n3}
+  recovery: {directories: *lostList}
