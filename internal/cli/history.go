@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protojson"
-	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
@@ -181,14 +180,7 @@ func (c *console) printHistory(ctx context.Context, client wherryv1.HistoryClien
 func printPoints(w io.Writer, list []*wherryv1.RestorePoint) {
 	printRow(w, "POINT", "AGE", "REASON", "WHERE", "DATA", "IMAGES")
 	for _, p := range list {
-		var places, data, images []string
-		for _, c := range p.GetCopies() {
-			places = append(places, placeOf(c))
-			data = append(data, dataName(c))
-			images = append(images, c.GetImages()...)
-		}
-		printRow(w, p.GetId(), report.Age(p.GetCreateTime()), pointReason(p), cmp.Or(distinct(places), "repository"),
-			cmp.Or(distinct(data), "<only objects>"), cmp.Or(distinct(images), "-"))
+		printRow(w, report.PointRow(p)...)
 	}
 }
 
@@ -197,45 +189,13 @@ func printCopies(w io.Writer, list []*wherryv1.RestorePoint) {
 	for _, p := range list {
 		for _, c := range p.GetCopies() {
 			name := c.GetSource()
-			place := placeOf(c)
+			place := report.Place(c)
 			if c.GetForm() == wherryv1.DataCopyForm_DATA_COPY_FORM_BACKUP {
 				name = c.GetId()
 				place += ", series " + c.GetSource()
 			}
-			printRow(w, p.GetId(), dataName(c), cmp.Or(name, "-"), localTime(c.GetCreateTime()), size(c.GetSizeBytes()), pointReason(p),
-				place, cmp.Or(distinct(c.GetImages()), "-"))
+			printRow(w, p.GetId(), report.DataName(c), cmp.Or(name, "-"), localTime(c.GetCreateTime()), size(c.GetSizeBytes()),
+				report.PointReason(p), place, cmp.Or(report.Distinct(c.GetImages()), "-"))
 		}
 	}
-}
-
-// distinct returns the different texts of a list, sorted and separated by commas.
-func distinct(texts []string) string {
-	return strings.Join(slices.Compact(slices.Sorted(slices.Values(texts))), ", ")
-}
-
-func dataName(c *wherryv1.DataCopy) string {
-	name := oneLine(cmp.Or(c.GetClaim(), c.GetDirectory()))
-	if c.GetInconsistent() {
-		return name + " (not consistent)"
-	}
-	return name
-}
-
-func placeOf(c *wherryv1.DataCopy) string {
-	if c.GetExpireTime() != nil {
-		return fmt.Sprintf("%s for %s", c.GetNode(), duration.ShortHumanDuration(max(time.Until(c.GetExpireTime().AsTime()), 0)))
-	}
-	return cmp.Or(c.GetNode(), "repository")
-}
-
-func pointReason(p *wherryv1.RestorePoint) string {
-	reason := strings.TrimPrefix(p.GetReason().String(), "RESTORE_POINT_REASON_")
-	reason = strings.ToLower(strings.ReplaceAll(reason, "_", " "))
-	if p.GetReason() == wherryv1.RestorePointReason_RESTORE_POINT_REASON_REQUESTED {
-		reason = "by hand"
-	}
-	if p.GetFormerNamespace() {
-		reason += " (former namespace)"
-	}
-	return reason
 }

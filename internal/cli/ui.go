@@ -85,11 +85,12 @@ func (u *uiServer) clients() (*ui.Clients, error) {
 		return nil, err
 	}
 	return &ui.Clients{
-		Kube:   kube,
-		Status: wherryv1.NewStatusClient(conn),
-		Pods:   wherryv1.NewPodsClient(conn),
-		Routes: wherryv1.NewRoutesClient(conn),
-		Closer: conn,
+		Kube:    kube,
+		Status:  wherryv1.NewStatusClient(conn),
+		Pods:    wherryv1.NewPodsClient(conn),
+		Routes:  wherryv1.NewRoutesClient(conn),
+		History: wherryv1.NewHistoryClient(conn),
+		Closer:  conn,
 	}, nil
 }
 

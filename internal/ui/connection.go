@@ -12,10 +12,11 @@ import (
 
 // Clients is a connection to one member.
 type Clients struct {
-	Kube   kubernetes.Interface
-	Status wherryv1.StatusClient
-	Pods   wherryv1.PodsClient
-	Routes wherryv1.RoutesClient
+	Kube    kubernetes.Interface
+	Status  wherryv1.StatusClient
+	Pods    wherryv1.PodsClient
+	Routes  wherryv1.RoutesClient
+	History wherryv1.HistoryClient
 	io.Closer
 }
 

@@ -25,14 +25,16 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
-// fakeCluster is the API and the services Status and Routes of a cluster with the objects in testdata.
+// fakeCluster is the API and the services Status, History and Routes of a cluster with the objects in testdata.
 type fakeCluster struct {
 	wherryv1.StatusClient
+	wherryv1.HistoryClient
 	t       *testing.T
 	site    *Site
 	pods    fakePods
@@ -128,7 +130,7 @@ func (c *fakeCluster) get(path string) (code int, body string) {
 func (c *fakeCluster) connect() (*Clients, error) {
 	c.connections++
 	kube, err := kubernetes.NewForConfigAndClient(&rest.Config{Host: "http://api", QPS: -1}, &http.Client{Transport: c})
-	return &Clients{Kube: kube, Status: c, Pods: &c.pods, Routes: c, Closer: c}, err
+	return &Clients{Kube: kube, Status: c, Pods: &c.pods, Routes: c, History: c, Closer: c}, err
 }
 
 func (c *fakeCluster) Close() error {
@@ -177,6 +179,23 @@ func (c *fakeCluster) ListRoutes(
 	}
 	resp := &wherryv1.ListRoutesResponse{}
 	return resp, prototext.Unmarshal(text, resp)
+}
+
+func (c *fakeCluster) ListRestorePoints(
+	_ context.Context, r *wherryv1.ListRestorePointsRequest, _ ...grpc.CallOption,
+) (*wherryv1.ListRestorePointsResponse, error) {
+	switch r.GetNamespace() {
+	case "foreign":
+		return nil, apierr.Forbidden("pods", "", errors.New("no"))
+	case "failing":
+		return nil, errors.New("the member is down")
+	}
+	resp := &wherryv1.ListRestorePointsResponse{}
+	return resp, prototext.Unmarshal([]byte(`
+		points {id: "5d0c8e1f" reason: RESTORE_POINT_REASON_SCHEDULED create_time {seconds: 946652400}
+			copies {claim: "data" images: "web:1"} copies {directory: "n1:/srv/<script>"}}
+		unavailable_places {message: "node n2 does not list its data: <script>"}
+		omitted_paths {path: "/mnt/<script>"}`), resp)
 }
 
 // RoundTrip answers the requests for lists and logs.

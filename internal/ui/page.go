@@ -87,7 +87,10 @@ func (s *Site) templateFuncs() template.FuncMap {
 
 // link returns the path of an object's page, or "" if it has none.
 func (s *Site) link(kind, namespace, name string) string {
-	hasPage := kind == "Node" || slices.Contains(workloadKinds, kind)
+	if kind == "Directory" {
+		return s.link("Namespace", "", namespace)
+	}
+	hasPage := kind == "Node" || kind == "Namespace" || slices.Contains(workloadKinds, kind)
 	if name == "" || !hasPage {
 		return ""
 	}

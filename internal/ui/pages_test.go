@@ -33,6 +33,7 @@ func content(page string) []string {
 func TestPages(t *testing.T) {
 	tests := []struct{ name, path string }{
 		{"overview", ""},
+		{"namespace", "Namespace/shop"},
 		{"node", "Node/n1"},
 		{"deployment", "Deployment/shop/web"},
 		{"statefulset", "StatefulSet/shop/db"},
@@ -77,6 +78,8 @@ func TestPageContents(t *testing.T) {
 	}{
 		{name: "a missing workload", path: "Job/shop/gone", wantCode: 404, want: "gone does not exist"},
 		{name: "a kind without a page", path: "Secret/shop/web", wantCode: 404, want: "web does not exist"},
+		{name: "foreign restore points", path: "Namespace/foreign", wantCode: 404, want: "you may not read it"},
+		{name: "unknown restore points", path: "Namespace/failing", wantCode: 200, want: note, unwanted: "No restore points"},
 		{name: "a member is no node", path: "Node/c2", wantCode: 404, want: "c2 does not exist"},
 		{
 			name:     "the chosen log",
