@@ -96,7 +96,8 @@ func TestVolumeSafety(t *testing.T) {
 	d.Start(to)
 	d.Has("db-0", "two")
 	d.Says(testbed.Client, to, "wherry", "get", "pod", "db-0", "-o", "jsonpath={.spec.nodeName}")
-	older := d.Soon(testbed.Client, "", "sh", "-c", "wherry volume list | grep data-db-0-replaced | grep -o 'pvc-[[:alnum:]-]*'")
+	older := d.Soon(testbed.Client, "", "sh", "-c",
+		"wherry volume list | grep ' data-db-0 .* before restore,' | grep -o 'pvc-[[:alnum:]-]*'")
 	d.Restore("pvc/older --to " + strings.TrimSpace(older))
 
 	d.AwaitStamps("default", "data-db-0", "old")
@@ -108,7 +109,7 @@ func TestVolumeSafety(t *testing.T) {
 	d.Has("db-0", "two")
 	d.Volume(unlistedNode, "purge", "old")
 	d.Says(testbed.Client, "removed the data of claim default/old", "wherry", "get", "events", "--field-selector=reason=VolumeDataRemoved")
-	d.Says(testbed.Client, "copy from before a move", "wherry", "volume", "list")
+	d.Says(testbed.Client, "before move, kept until", "wherry", "volume", "list")
 
 	volume("purge", retain("older"))
 	volume("purge", "older")

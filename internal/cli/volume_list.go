@@ -5,14 +5,17 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
@@ -104,11 +107,11 @@ func (c *volumeCommands) list(
 	if err != nil {
 		return nil, nil, err
 	}
+	pointsOf := c.restorePoints(ctx)
 	gone, err := service.ListDeletedVolumes(ctx, &wherryv1.ListDeletedVolumesRequest{Namespace: namespace})
 	err = receiveAll(gone, err, func(r *wherryv1.ListDeletedVolumesResponse) error {
 		if d := r.GetVolume(); d != nil {
-			rows = append(rows,
-				volumeRow{cmp.Or(d.GetNamespace(), "-"), cmp.Or(d.GetClaim(), "-"), d.GetNode(), d.GetCapacity(), retention(d)})
+			rows = append(rows, deletedRow(d, pointsOf))
 		}
 		if n := r.GetUnlisted(); n != nil {
 			printUnlisted(c.ErrOut, n)
@@ -118,20 +121,54 @@ func (c *volumeCommands) list(
 	return rows, taken, err
 }
 
-// retention says how long deleted data stay.
-func retention(d *wherryv1.DeletedVolume) string {
-	if d.GetExpireTime() == nil {
-		return "retained, volume " + d.GetVolume()
+// restorePoints returns a function that asks once for the points of each namespace. The list is useful without them.
+func (c *volumeCommands) restorePoints(ctx context.Context) func(namespace string) []*wherryv1.RestorePoint {
+	known := map[string][]*wherryv1.RestorePoint{}
+	return func(namespace string) []*wherryv1.RestorePoint {
+		if list, asked := known[namespace]; asked {
+			return list
+		}
+		ctx, cancel := context.WithTimeout(ctx, transfers.NodeTimeout)
+		defer cancel()
+		var list *wherryv1.ListRestorePointsResponse
+		if conn, err := c.connect(""); err == nil {
+			defer conn.Close()
+			request := &wherryv1.ListRestorePointsRequest{Namespace: namespace}
+			list, _ = wherryv1.NewHistoryClient(conn).ListRestorePoints(ctx, request, grpc.MaxCallRecvMsgSize(maxHistory))
+		}
+		known[namespace] = list.GetPoints()
+		return list.GetPoints()
 	}
-	until := localTime(d.GetExpireTime()) + ", volume " + d.GetVolume()
+}
+
+// deletedRow says whose data these were, why they have no claim, and how long they stay.
+func deletedRow(d *wherryv1.DeletedVolume, pointsOf func(namespace string) []*wherryv1.RestorePoint) volumeRow {
+	claim, suffix := points.CutSuffix(d.GetClaim())
+	if suffix != "" && isOwnName(d, pointsOf(d.GetNamespace())) {
+		claim = d.GetClaim()
+		suffix = ""
+	}
+	status := string(points.TrashReason(suffix))
+	if suffix == claims.ReplicaSuffix {
+		status += " (a secondary's copy)"
+	}
 	switch {
-	case strings.HasSuffix(d.GetClaim(), claims.MovedSuffix):
-		return "copy from before a move, kept until " + until
-	case strings.HasSuffix(d.GetClaim(), claims.ReplicaSuffix):
-		return "copy of a former secondary, kept until " + until
+	case d.GetExpireTime() != nil:
+		status += ", kept until " + localTime(d.GetExpireTime())
+	case suffix != "":
+		status += ", retained"
 	default:
-		return "deleted, kept until " + until
+		status = "retained"
 	}
+	return volumeRow{cmp.Or(d.GetNamespace(), "-"), cmp.Or(claim, "-"), d.GetNode(), d.GetCapacity(), status + ", volume " + d.GetVolume()}
+}
+
+// isOwnName reports whether the restore points know the data under their whole name, which only ends like a suffix.
+func isOwnName(d *wherryv1.DeletedVolume, list []*wherryv1.RestorePoint) bool {
+	isSame := func(c *wherryv1.DataCopy) bool {
+		return c.GetNode() == d.GetNode() && c.GetSource() == d.GetVolume() && c.GetClaim() == d.GetClaim()
+	}
+	return slices.ContainsFunc(list, func(p *wherryv1.RestorePoint) bool { return slices.ContainsFunc(p.GetCopies(), isSame) })
 }
 
 // printSnapshots prints the second table of `wherry volume list`, unless it is empty.

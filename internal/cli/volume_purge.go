@@ -16,8 +16,9 @@ func (c *volumeCommands) volumePurge() *cobra.Command {
 		Use:   "purge [CLAIM|VOLUME[@NODE]…]",
 		Short: "Remove the data of deleted claims for good",
 		Long: "Remove the data of deleted claims now, instead of seven days after their deletion: " +
-			"those of the given claims, or of all deleted claims of the namespace. The data cannot be " +
+			"those of the given claims, or the whole trash of the namespace. The data cannot be " +
 			"brought back afterwards.\n\n" +
+			"A claim's name selects only the data that are listed as deleted. For data from before a restore or a move, name the volume.\n\n" +
 			"Retained data are never included. The name of their volume, which `wherry volume list` " +
 			"shows, moves them to the trash. VOLUME@NODE names only the data on that node.",
 		RunE: c.connected(func(ctx context.Context, service wherryv1.VolumesClient, namespace string, args []string) error {
@@ -30,8 +31,8 @@ func (c *volumeCommands) volumePurge() *cobra.Command {
 			stream, err := service.PurgeVolumes(ctx, &wherryv1.PurgeVolumesRequest{Namespace: namespace, AllNamespaces: all, Names: args})
 			return receiveAll(stream, err, func(r *wherryv1.PurgeVolumesResponse) error {
 				if d := r.GetRemoved(); d != nil {
-					fmt.Fprintf(c.Out, "claim %s/%s: %s removed from node %s\n", d.GetNamespace(), d.GetClaim(), d.GetCapacity(),
-						d.GetNode())
+					fmt.Fprintf(c.Out, "claim %s/%s, volume %s: %s removed from node %s\n", d.GetNamespace(), d.GetClaim(),
+						d.GetVolume(), d.GetCapacity(), d.GetNode())
 				}
 				if d := r.GetDiscarded(); d != nil {
 					fmt.Fprintf(c.Out, "volume %s moved to the trash of node %s\n", d.GetVolume(), d.GetNode())

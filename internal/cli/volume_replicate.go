@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
-	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 func (c *volumeCommands) volumeReplicate() *cobra.Command {
@@ -23,7 +22,7 @@ func (c *volumeCommands) volumeReplicate() *cobra.Command {
 			"second node gets a copy. No pod may use the claim at first: stop its pods, or let --evict restart them. The pods " +
 			"run again while the data are copied. The claim keeps the name of its class.\n\n" +
 			"With --off, convert a replicated claim to a local claim. The primary keeps its copy, and the other copy goes to " +
-			"the trash, as CLAIM" + claims.ReplicaSuffix + ".\n\n" +
+			"the trash.\n\n" +
 			"The conversion continues when the command is interrupted, and the same command waits for it again.",
 		Example:           "  wherry volume replicate data-db-0 --evict\n  wherry volume replicate data-db-0 --off --evict",
 		ValidArgsFunction: c.complete(claimsResource),

@@ -3,7 +3,6 @@ package storage
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -45,33 +44,16 @@ func (d *Data) Copies() ([]points.Report, error) {
 
 func reportOf(form points.Form, stored local.Stored, at time.Time) points.Report {
 	about := Described(stored)
+	_, suffix := points.ClaimOf(about)
 	return points.Report{
 		Form:     form,
 		Handle:   stored.Handle,
 		Stamp:    about.Annotations[claims.StampAnnotation],
-		Suffix:   suffixOf(about),
+		Suffix:   suffix,
 		Time:     at,
 		Bytes:    stored.Size,
 		Capacity: stored.Capacity,
 	}
-}
-
-// suffixOf returns the suffix that says why a volume has lived on without the described data, or "". A claim's own name may end
-// like a suffix, so only what was added to the name in the stamp counts.
-func suffixOf(about *corev1.PersistentVolume) string {
-	if metav1.HasAnnotation(about.ObjectMeta, claims.Replaced) {
-		return claims.ReplacedSuffix
-	}
-	if about.Spec.ClaimRef == nil {
-		return ""
-	}
-	stamped := claims.StampedClaim(about)
-	for _, suffix := range []string{claims.ReplacedSuffix, claims.MovedSuffix, claims.ReplicaSuffix} {
-		if name := about.Spec.ClaimRef.Name; name != stamped && strings.HasSuffix(name, suffix) {
-			return suffix
-		}
-	}
-	return ""
 }
 
 // described returns the description for the present data of a volume.

@@ -18,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
 )
 
 // Described returns the volume that is stored on the disk, as far as its description is readable.
@@ -50,7 +51,11 @@ func storedName(stored local.Stored) string {
 // dataOf names a volume and its claim.
 func dataOf(v *corev1.PersistentVolume) string {
 	if ref := v.Spec.ClaimRef; ref != nil {
-		return fmt.Sprintf("claim %s/%s, volume %s", ref.Namespace, ref.Name, v.Name)
+		claim, suffix := points.ClaimOf(v)
+		if suffix != "" {
+			claim += " (" + string(points.TrashReason(suffix)) + ")"
+		}
+		return fmt.Sprintf("claim %s/%s, volume %s", ref.Namespace, claim, v.Name)
 	}
 	return "volume " + v.Name
 }

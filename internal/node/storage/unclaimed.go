@@ -2,15 +2,14 @@ package storage
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
 )
 
 // reportLag is how long the deletion of a volume waits for the Node to show its protected data.
@@ -45,11 +44,10 @@ func (s *Storage) Unclaimed() (string, error) {
 
 func unclaimedData(stored local.Stored) claims.UnclaimedData {
 	v := Described(stored)
-	d := claims.UnclaimedData{Volume: stored.Handle, Bytes: stored.Size, Replaced: metav1.HasAnnotation(v.ObjectMeta, claims.Replaced)}
+	claim, suffix := points.ClaimOf(v)
+	d := claims.UnclaimedData{Volume: stored.Handle, Claim: claim, Bytes: stored.Size, Replaced: suffix != ""}
 	if ref := v.Spec.ClaimRef; ref != nil {
 		d.Namespace = ref.Namespace
-		d.Claim = ref.Name
-		d.Replaced = d.Replaced || strings.HasSuffix(ref.Name, claims.ReplacedSuffix)
 	}
 	return d
 }

@@ -3,6 +3,7 @@ package volumeservice
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
@@ -122,7 +124,6 @@ func (c *call) planPurge(all []transfers.Deleted, names, silent []string) (selec
 	var found []string
 	for i := range all {
 		d := &all[i]
-		_, claim := d.Claim()
 		switch {
 		case d.Released && namesVolume(names, d):
 			return nil, transfers.Refuse(transfers.Retained, "volume %s still exists: run `wherry delete pv %[1]s` first", d.Name).
@@ -130,7 +131,7 @@ func (c *call) planPurge(all []transfers.Deleted, names, silent []string) (selec
 		case d.Retained() && namesVolume(names, d):
 			found = append(found, d.Name, onNode(d))
 		case purgedBy(d, c.Namespace, names):
-			found = append(found, d.Name, onNode(d), claim)
+			found = append(found, d.Name, onNode(d), deletedClaim(d))
 		default:
 			continue
 		}
@@ -141,10 +142,31 @@ func (c *call) planPurge(all []transfers.Deleted, names, silent []string) (selec
 	}
 	for _, name := range names {
 		if !slices.Contains(found, name) {
-			return nil, transfers.NotListed("data of a deleted claim "+c.Namespace+"/"+name+" in the trash", silent)
+			return nil, c.errNotInTrash(all, name, silent)
 		}
 	}
 	return selected, nil
+}
+
+// errNotInTrash returns the error for a name that selects no data.
+func (c *call) errNotInTrash(all []transfers.Deleted, name string, silent []string) error {
+	err := transfers.NotListed("data of a deleted claim "+c.Namespace+"/"+name+" in the trash", silent)
+	for i := range all {
+		if claim, _ := points.ClaimOf(&all[i].PersistentVolume); claim == name {
+			return fmt.Errorf("%w; the claim's other data are purged only by the name of their volume", err)
+		}
+	}
+	return err
+}
+
+// deletedClaim returns the name of the claim that selects the data, or "". Data from before a restore or a move have no such name: they
+// are the way back of a claim that may still exist, and must not go with the data of a deleted namesake.
+func deletedClaim(d *transfers.Deleted) string {
+	claim, suffix := points.ClaimOf(&d.PersistentVolume)
+	if suffix != "" {
+		return ""
+	}
+	return claim
 }
 
 // onNode returns the name that selects only the data on their own node.
@@ -158,12 +180,12 @@ func namesVolume(names []string, d *transfers.Deleted) bool {
 // purgedBy reports whether a purge removes the data for good. An empty namespace stands for all namespaces,
 // and no names for all claims.
 func purgedBy(d *transfers.Deleted, namespace string, names []string) bool {
-	claimNamespace, claim := d.Claim()
+	claimNamespace, _ := d.Claim()
 	switch {
 	case d.Retained():
 		return false
 	case len(names) > 0:
-		return slices.Contains(names, claim) || namesVolume(names, d)
+		return slices.Contains(names, deletedClaim(d)) || namesVolume(names, d)
 	default:
 		return namespace == "" || namespace == claimNamespace
 	}
@@ -171,9 +193,11 @@ func purgedBy(d *transfers.Deleted, namespace string, names []string) bool {
 
 // remove moves retained data to the trash, and removes data in the trash for good.
 func (c *call) remove(ctx context.Context, d *transfers.Deleted) (*wherryv1.PurgeVolumesResponse, error) {
-	done := &wherryv1.PurgeVolumesResponse{Entry: &wherryv1.PurgeVolumesResponse_Removed{Removed: deletedVolume(d)}}
+	reported := deletedVolume(d)
+	reported.Claim, _ = points.ClaimOf(&d.PersistentVolume)
+	done := &wherryv1.PurgeVolumesResponse{Entry: &wherryv1.PurgeVolumesResponse_Removed{Removed: reported}}
 	if d.Retained() {
-		done.Entry = &wherryv1.PurgeVolumesResponse_Discarded{Discarded: deletedVolume(d)}
+		done.Entry = &wherryv1.PurgeVolumesResponse_Discarded{Discarded: reported}
 	}
 	node, err := c.nodes.open(d.Node, "delete")
 	if err != nil || c.ValidateOnly {

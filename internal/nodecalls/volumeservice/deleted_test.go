@@ -11,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 func TestVolumePurge(t *testing.T) {
@@ -53,6 +54,30 @@ func TestVolumePurge(t *testing.T) {
 			}
 			r.ValidateOnly = false
 			_, err = all(b.PurgeVolumes(t.Context(), r))
+			wantRefusal(t, err, tt.err)
+			b.wantWrites(tt.writes...)
+		})
+	}
+}
+
+func TestPurgeOfClaimSparesItsWayBack(t *testing.T) {
+	namesake := trashed("namesake", "data-moved", time.Hour)
+	namesake.Annotations = map[string]string{claims.StampAnnotation: claims.Stamp{Claim: "data-moved"}.Sign([]byte("key"))}
+	full := trash(trashed("last", "data", time.Hour), trashed("old", "data-replaced", time.Hour), trashed("left", "data-moved", time.Hour),
+		trashed("second", "logs-second-copy", time.Hour), namesake)
+	for _, tt := range []struct {
+		name, err string
+		writes    []string
+	}{
+		{name: "data", writes: []string{"purge last"}},
+		{name: "old", writes: []string{"purge old"}},
+		{name: "data-moved", writes: []string{"purge namesake"}},
+		{name: "data-replaced", err: "no node has"},
+		{name: "logs", err: "only by the name of their volume"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			b := newBed(t, full)
+			_, err := all(b.PurgeVolumes(t.Context(), &wherryv1.PurgeVolumesRequest{Namespace: "default", Names: []string{tt.name}}))
 			wantRefusal(t, err, tt.err)
 			b.wantWrites(tt.writes...)
 		})
