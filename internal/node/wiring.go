@@ -141,6 +141,7 @@ func New(cfg Config, parts Parts) *Node {
 // newShared returns what the pods' workers share.
 func (n *Node) newShared() *podworker.Node {
 	workers := podworker.NewMetrics(n.parts.Metrics)
+	cluster := clusterView{Syncer: n.Net, node: n.cfg.Name, cache: n.cache, storage: n.Storage, hostsFile: n.cfg.Hosts, log: n.log}
 	shared := &podworker.Node{
 		Name:            n.cfg.Name,
 		Addresses:       n.cfg.Addresses,
@@ -162,7 +163,7 @@ func (n *Node) newShared() *podworker.Node {
 		Cgroups:         n.parts.Cgroups,
 		MaxRestartDelay: n.cfg.MaxRestartDelay,
 		LeaveTimeout:    n.cfg.LeaveTimeout,
-		Cluster:         clusterView{Syncer: n.Net, node: n.cfg.Name, cache: n.cache, storage: n.Storage, hostsFile: n.cfg.Hosts, log: n.log},
+		Cluster:         cluster,
 		Token:           n.tokens.get,
 		LeaveServices:   n.leaveServices,
 		Log:             n.parts.Log,

@@ -84,7 +84,13 @@ func (v Volume) message() (m *internalv1.BackupJobVolume, err error) {
 }
 
 func volumeOf(m *internalv1.BackupJobVolume) (Volume, error) {
-	v := Volume{Repository: m.GetRepository(), Password: m.GetPassword(), KeyID: m.GetKeyId(), Snapshot: m.GetSnapshot(), Group: m.GetGroup()}
+	v := Volume{
+		Repository: m.GetRepository(),
+		Password:   m.GetPassword(),
+		KeyID:      m.GetKeyId(),
+		Snapshot:   m.GetSnapshot(),
+		Group:      m.GetGroup(),
+	}
 	if d := m.GetDirectory(); d != nil {
 		v.Directory = &Directory{
 			Namespace: d.GetNamespace(),

@@ -81,7 +81,7 @@ type Directory struct {
 	Namespace, Path string
 	// Mount is the mount point of the file system that has had the directory, or empty.
 	Mount string
-	// Bytes is the size of the backup to drill.
+	// Bytes is the size of the backup to restore or drill, or 0 if unknown.
 	Bytes int64
 	// ID names a restore, which is not repeated once it has succeeded.
 	ID string

@@ -10,6 +10,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -19,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/filter"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -98,8 +100,7 @@ func (c *Catalog) attachDirectories(s *store.Snapshot) {
 		pods, isNamed := named[HostPath{Namespace: e.Directory.Namespace, Path: e.Directory.Path}]
 		e.Named = isNamed && namespaceOf(s, e.Directory.Namespace).UID == e.NamespaceUID
 		e.Pods = pods
-		hasMoved := len(pods) > 0 && len(e.LocalPods()) == 0
-		e.attached = e.Named && !e.Closed && hasNode(s, e.Node) && !hasMoved
+		e.attached = e.Named && !e.Closed && hasNode(s, e.Node) && !e.hasMoved(all)
 	}
 	for _, e := range all {
 		e.attached = e.attached && !slices.ContainsFunc(all, e.isPartOf)
@@ -135,6 +136,18 @@ func (c *Catalog) newSeries(s *store.Snapshot, at HostPath, pod *corev1.Pod) Ser
 	label := strings.Join(strings.FieldsFunc(strings.ToLower(series.DataName()), isSeparator), "-")
 	series.Name = c.unusedName(s, at.Namespace, label, series.VolumeUID)
 	return series
+}
+
+// hasMoved reports whether the pods that name the directory of e run on other nodes, or have last run there.
+func (e *Entry) hasMoved(all []*Entry) bool {
+	if len(e.Pods) > 0 {
+		return len(e.LocalPods()) == 0
+	}
+	lastSeen := func(e *Entry) time.Time { return wallclock.Later(e.Created, e.Backup.Tried) }
+	return slices.ContainsFunc(all, func(other *Entry) bool {
+		isSame := other.NamespaceUID == e.NamespaceUID && other.Directory.Path == e.Directory.Path
+		return isSame && other.Node != e.Node && lastSeen(other).After(lastSeen(e))
+	})
 }
 
 // isPartOf reports whether the backups of another directory of the namespace contain the directory of e.

@@ -50,8 +50,11 @@ func (r Recovery) Fences(namespace string) (fences []hostdirs.Directory) {
 // Remaining returns the number of nodes, volumes and directories that the recovery is waiting for.
 func (r Recovery) Remaining() int { return len(r.Awaited) + len(r.Volumes) + len(r.Directories) }
 
-// Recovering reports whether the data of a series' volume may have been lost with the former cluster.
+// Recovering reports whether the data of a series may have been lost with the former cluster.
 func (c *Catalog) Recovering(e *Entry) bool {
+	if c.Recovery != nil && e.Directory != nil {
+		return slices.ContainsFunc(c.Recovery.Directories, func(lost LostDirectory) bool { return lost.Series == e.Name })
+	}
 	return c.Recovery != nil && e.Volume != nil && slices.Contains(c.Recovery.Volumes, e.Volume.Name)
 }
 

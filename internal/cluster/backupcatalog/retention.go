@@ -1,10 +1,12 @@
 package backupcatalog
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/settings"
 )
 
@@ -70,4 +72,21 @@ func lastOfPeriods(list []Generation, n int64, periodOf func(time.Time) string) 
 		previous = period
 	}
 	return retained
+}
+
+// Retain is the function Retain for a series. A directory that was lost and has begun empty continues its series, unlike a claim. So
+// its largest good backup stays for as long as the newest backup is far smaller.
+func (s *Series) Retain(all []Generation, rule settings.Backup) (retained []Generation, expired []string) {
+	retained, expired = Retain(all, rule)
+	good := filter.Slice(all, Generation.good)
+	if s.Directory == nil || len(good) == 0 {
+		return retained, expired
+	}
+	slices.Reverse(good) // among equals, MaxFunc returns the first
+	largest := slices.MaxFunc(good, func(a, b Generation) int { return cmp.Compare(a.Bytes, b.Bytes) })
+	if good[0].Bytes >= largest.Bytes/maxShrinkage {
+		return retained, expired
+	}
+	expired = slices.DeleteFunc(expired, func(id string) bool { return id == largest.ID })
+	return filter.Slice(all, func(g Generation) bool { return !slices.Contains(expired, g.ID) }), expired
 }

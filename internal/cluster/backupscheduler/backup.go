@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
@@ -93,6 +94,9 @@ func (v view) backupGroups(ctx context.Context, groups [][]*backupcatalog.Entry)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	now := v.clock().Truncate(time.Second)
+	if later, err := v.current(ctx); err == nil && len(groups) > 1 { // the other groups begin again at once
+		groups = filter.Slice(groups, func(group []*backupcatalog.Entry) bool { return withdrawn(group, later) })
+	}
 	for _, e := range slices.Concat(groups...) {
 		err = errors.Join(err, v.update(ctx, e, func(s *backupcatalog.Series) { s.Withdrawn = now }))
 	}

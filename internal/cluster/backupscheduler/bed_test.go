@@ -70,7 +70,8 @@ type bed struct {
 	faults   map[string]fault // by operation
 	reasons  []string         // of the Events
 	// given has the passwords that each node has got.
-	given map[string][]string
+	given   map[string][]string
+	lastJob map[job.Kind]job.Job
 	// These functions, if not nil, are called with mu held.
 	beforeOperation func()
 	beforeForget    func(name string, r *fakeRepository, ids []string)
@@ -98,6 +99,7 @@ func newBed(t *testing.T) *bed {
 		repositories: map[string]*fakeRepository{},
 		disks:        map[string]map[string]string{},
 		down:         map[string]bool{},
+		lastJob:      map[job.Kind]job.Job{},
 		given:        map[string][]string{},
 		faults:       map[string]fault{},
 	}
@@ -130,6 +132,7 @@ func (b *bed) newScheduler() *Scheduler {
 			return "opened", err
 		},
 		Lineage:  func(*store.Snapshot) (points.Lineage, error) { return points.Lineage{Key: stampKey}, nil },
+		Rewound:  func(*store.Snapshot) uint64 { return 0 },
 		Keyring:  func([]seal.Key) store.Sealer { return nil },
 		Identify: func(context.Context) (api.User, error) { return b.user, nil },
 		Members:  func() map[string]string { return nil },

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -12,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
@@ -26,6 +29,7 @@ func (v view) register(ctx context.Context, e *backupcatalog.Entry) error {
 // directoryRestore is a step of a stored restore that waits for the data of a directory.
 type directoryRestore struct {
 	restorerecord.Step
+	view               view
 	namespace, restore string
 	index              int
 }
@@ -33,7 +37,7 @@ type directoryRestore struct {
 func (d directoryRestore) id() string { return restorerecord.StepID(d.restore, d.index) }
 
 // directoryRestores returns the steps that are due. Package restorer takes the steps before and after them.
-func (v view) directoryRestores() (due []directoryRestore) {
+func directoryRestores(v view) (due []directoryRestore) {
 	for stored := range v.snap.Scan(restorerecord.Resource, "", api.Key{}) {
 		log, _ := restorerecord.Load(v.snap, stored.Name) // status reports a log that cannot be read
 		for _, r := range log.Restores {
@@ -42,7 +46,7 @@ func (v view) directoryRestores() (due []directoryRestore) {
 			}
 			for i, step := range r.Plan.Steps {
 				if step.Directory != nil && !step.Ended() {
-					due = append(due, directoryRestore{Step: step, namespace: stored.Name, restore: r.ID, index: i})
+					due = append(due, directoryRestore{Step: step, view: v, namespace: stored.Name, restore: r.ID, index: i})
 				}
 			}
 		}
@@ -51,8 +55,8 @@ func (v view) directoryRestores() (due []directoryRestore) {
 }
 
 // planDirectoryRestores returns a task for each step that is due.
-func (v view) planDirectoryRestores() (tasks []task) {
-	for _, d := range v.directoryRestores() {
+func planDirectoryRestores(v view) (tasks []task) {
+	for _, d := range directoryRestores(v) {
 		needs := []string{"restore on " + d.Target.Node, d.Copy.Handle}
 		for _, e := range v.Directories() {
 			if e.Node == d.Target.Node && beneath.Overlap(e.Directory.Path, d.Directory.Path) {
@@ -63,56 +67,80 @@ func (v view) planDirectoryRestores() (tasks []task) {
 			id:     "restore " + d.id(),
 			needs:  needs,
 			urgent: true,
-			run:    func(ctx context.Context) error { return v.restoreDirectory(ctx, d) },
+			run:    d.run,
 			obsolete: func(later view) bool {
-				return !slices.ContainsFunc(later.directoryRestores(), func(other directoryRestore) bool { return other.id() == d.id() })
+				return !slices.ContainsFunc(directoryRestores(later), func(other directoryRestore) bool { return other.id() == d.id() })
 			},
 		})
 	}
 	return tasks
 }
 
-// restoreDirectory is restore for a directory.
-func (v view) restoreDirectory(ctx context.Context, d directoryRestore) error {
+// run is view.restore for a directory.
+func (d directoryRestore) run(ctx context.Context) error {
 	var volume job.Volume
 	directory := &job.Directory{
 		Namespace: d.namespace,
 		Path:      d.Directory.Path,
 		Mount:     d.Directory.Mount,
+		Bytes:     d.Copy.Bytes,
 		ID:        d.id(),
 		Stamp:     d.Replaced,
 		Foreign:   d.Name() != d.Copy.Name(),
 	}
-	switch source := v.Find(d.Copy.Handle); {
+	switch source := d.view.Find(d.Copy.Handle); {
 	case d.Copy.Form != points.Backup:
 		directory.Former = d.Copy.Handle
 	case source == nil:
-		return v.recordStep(ctx, d, func(step *restorerecord.Step) { step.Failure = errNoSuchBackup.Error() })
+		return d.record(ctx, func(step *restorerecord.Step) { step.Failure = errNoSuchBackup.Error() })
 	default:
-		volume = v.volume(nil, source, d.Copy.ID)
+		volume = d.view.volume(nil, source, d.Copy.ID)
 	}
 	volume.Directory = directory
-	result := v.send(ctx, d.Target.Node, job.Job{Kind: job.Restore, Volumes: []job.Volume{volume}})[0]
+	result := d.attempt(ctx, volume)
 	failed := failure(d.Target.Node, result)
-	switch {
-	case failed == nil:
-		return v.recordStep(ctx, d, func(step *restorerecord.Step) { step.Done = true })
-	case result.HasData && !result.Busy:
-		return v.recordStep(ctx, d, func(step *restorerecord.Step) { step.Failure = failed.Error() })
-	case failed.Error() != d.Directory.Problem:
-		if err := v.recordStep(ctx, d, func(step *restorerecord.Step) { step.Directory.Problem = failed.Error() }); err != nil {
-			return err
+	ended := failed == nil || result.HasData && !result.Busy
+	err := d.record(ctx, func(step *restorerecord.Step) {
+		switch {
+		case failed == nil:
+			step.Done = true
+		case ended:
+			step.Failure = failed.Error()
+		default:
+			step.Directory.Problem = failed.Error()
+			step.Directory.Busy = result.Busy
 		}
-	}
-	if result.Busy {
+	})
+	switch {
+	case ended || err != nil:
+		return err
+	case result.Busy:
 		return errWaiting
+	default:
+		return failed
 	}
-	return failed
 }
 
-// recordStep records the result of an attempt, unless the attempt was cut off. It retries on conflict.
-func (v view) recordStep(ctx context.Context, d directoryRestore, change func(*restorerecord.Step)) error {
-	return restorerecord.Change(ctx, v.Store, d.namespace, false, func(log *restorerecord.Log) error {
+// busyAnswer is more than a node takes to find that a directory is in use.
+const busyAnswer = 15 * time.Second
+
+// attempt sends the job of a step. If the directory is no longer in use, it clears that problem while the data arrive.
+func (d directoryRestore) attempt(ctx context.Context, volume job.Volume) job.Result {
+	ctx, cancel := context.WithCancel(ctx)
+	var clearing sync.WaitGroup
+	defer clearing.Wait()
+	defer cancel()
+	clearing.Go(func() {
+		if d.Directory.Busy && wake.Sleep(ctx, busyAnswer) {
+			_ = d.record(ctx, func(step *restorerecord.Step) { step.Directory.Problem = "" }) // the result is recorded anyway
+		}
+	})
+	return d.view.send(ctx, d.Target.Node, job.Job{Kind: job.Restore, Volumes: []job.Volume{volume}})[0]
+}
+
+// record records the result of an attempt, unless the attempt was cut off. It retries on conflict.
+func (d directoryRestore) record(ctx context.Context, change func(*restorerecord.Step)) error {
+	return restorerecord.Change(ctx, d.view.Store, d.namespace, false, func(log *restorerecord.Log) error {
 		if r := log.Find(func(r *restorerecord.Restore) bool { return r.ID == d.restore }); r != nil {
 			change(&r.Plan.Steps[d.index])
 		}
@@ -123,7 +151,8 @@ func (v view) recordStep(ctx context.Context, d directoryRestore, change func(*r
 // recoverDirectory stores the restore of a directory of the former cluster. It returns nil when the recovery has no more to do for it.
 func (r *recovery) recoverDirectory(ctx context.Context, lost backupcatalog.LostDirectory) error {
 	e := r.Find(lost.Series)
-	if e == nil || !e.Named {
+	namespace := r.snap.Lookup(api.Key{Resource: "namespaces", Name: lost.Namespace})
+	if e == nil || namespace == nil || namespace.GetUID() != e.NamespaceUID {
 		return nil
 	}
 	log, err := restorerecord.Load(r.snap, lost.Namespace)
@@ -132,7 +161,9 @@ func (r *recovery) recoverDirectory(ctx context.Context, lost backupcatalog.Lost
 	}
 	node := e.Node
 	if !r.hasNode(node) {
-		if lost.Node != "" { // the directory was only of use to that node
+		if lost.Node != "" {
+			r.Event(eventObject(e), corev1.EventTypeWarning, "RestoreSkipped", e.Subject()+" is not restored, because each node had "+
+				"its own, and its node has not returned: use `wherry restore NODE:PATH --to last-backup --node NODE`")
 			return nil
 		}
 		node = r.successorFor(e)

@@ -47,12 +47,13 @@ func (n fakeNodes) RunJob(ctx context.Context, node string, j job.Job, _ http.Ha
 		r.Fail(n.operate(ctx, "probe", node, func() error { return nil }))
 		return []job.Result{r}, nil
 	}
+	n.locked(func() { n.lastJob[j.Kind] = j })
 	results := make([]job.Result, len(j.Volumes))
 	for i, v := range j.Volumes {
 		r := &results[i]
 		repo := fakeRestic{bed: n.bed, name: v.Repository, password: v.Password}
 		n.locked(func() { n.given[node] = append(n.given[node], v.Password) })
-		handle := claims.Handle(v.Object)
+		handle := handleOf(v)
 		switch j.Kind {
 		case job.Backup:
 			r.Fail(repo.write(ctx, "node backup", func(to *fakeRepository) error {
@@ -101,4 +102,11 @@ func (n fakeNodes) backupLocked(to *fakeRepository, node, handle string, r *job.
 		r.Snapshot = to.add(now, job.Consistent, content, true)
 	}
 	return nil
+}
+
+func handleOf(v job.Volume) string {
+	if v.Directory != nil {
+		return v.Directory.Path
+	}
+	return claims.Handle(v.Object)
 }

@@ -133,10 +133,6 @@ func groupsWith(v view, first *backupcatalog.Entry) (groups [][]*backupcatalog.E
 			all = append(all, group...)
 		}
 	}
-	// The database that knows the files of a directory mostly runs in another pod.
-	if slices.ContainsFunc(all, func(e *backupcatalog.Entry) bool { return e.Directory != nil }) {
-		return [][]*backupcatalog.Entry{all}
-	}
 	return groups
 }
 

@@ -22,7 +22,7 @@ func (v view) retain(ctx context.Context, e *backupcatalog.Entry) error {
 		if !e.MayExpire() {
 			return all, nil
 		}
-		return backupcatalog.Retain(all, v.Settings)
+		return e.Retain(all, v.Settings)
 	})
 	return v.update(ctx, e, func(s *backupcatalog.Series) {
 		s.Retention.Finish(e.Retention, v.now, "", err)

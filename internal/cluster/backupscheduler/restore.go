@@ -40,7 +40,7 @@ func (v view) planRestores() (tasks []task) {
 			},
 		})
 	}
-	return append(tasks, v.planDirectoryRestores()...)
+	return append(tasks, planDirectoryRestores(v)...)
 }
 
 // sameAttempt reports whether a volume still waits for the restore that was planned for e. After a failover, the data have to be

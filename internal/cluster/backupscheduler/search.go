@@ -76,7 +76,7 @@ func (v view) choose(ctx context.Context, at time.Time, id string, match func(*b
 		}
 		if id != "" {
 			all = slices.DeleteFunc(all, func(g backupcatalog.Generation) bool { return g.ID != id })
-		} else if !e.Current() { // a former node can add snapshots with any date, even beforehand
+		} else if !e.Current() && !v.Recovering(e) { // a former node can add snapshots with any date, even beforehand
 			if g, ok := backupcatalog.Pick(all, at); ok && g.Found && g.Time.After(c.untrusted.Time) {
 				c.untrusted = g
 			}

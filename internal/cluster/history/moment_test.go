@@ -54,7 +54,7 @@ func TestCancelReportsTransferThatHasEndedMeanwhile(t *testing.T) {
 		defer leader.Wait()
 		leader.Go(func() {
 			time.Sleep(time.Second)
-			b.no(b.server.changeLog(b.Context(), "shop", false, func(log *restorerecord.Log) error {
+			b.no(restorerecord.Change(b.Context(), b.store, "shop", false, func(log *restorerecord.Log) error {
 				log.Restores[0].Plan.Steps[0].Done = true
 				log.Restores[0].Enter(restorerecord.Dismissed, time.Now())
 				return nil

@@ -44,11 +44,16 @@ func namespaceTo(point string) restoreplan.Request {
 func outline(p restorerecord.Plan) string {
 	var parts []string
 	for _, step := range p.Steps {
-		source := step.Target.Volume.Name
-		if step.Request.Kind == claims.Restore {
+		var source string
+		switch {
+		case step.Directory != nil:
+			source = strings.TrimLeft(step.Copy.ID, "0")
+		case step.Request.Kind == claims.Restore:
 			source = strings.TrimLeft(step.Request.Snapshot, "0")
+		default:
+			source = step.Target.Volume.Name
 		}
-		parts = append(parts, fmt.Sprintf("%s=%s@%s", step.Claim, source, step.Target.Node))
+		parts = append(parts, fmt.Sprintf("%s=%s@%s", step.Name(), source, step.Target.Node))
 		if step.Target.Replaces {
 			parts = append(parts, "replacing")
 		}
@@ -90,6 +95,9 @@ func checkPlans(t *testing.T, cases []planCase) {
 			}
 			ops := &transfers.Client{Objects: b.admin, Namespace: "shop"}
 			for _, step := range plan.Steps {
+				if step.Directory != nil {
+					continue
+				}
 				_, err := ops.Submit(b.Context(), step.Target, step.Request)
 				b.no(err)
 			}

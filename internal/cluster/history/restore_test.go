@@ -60,7 +60,7 @@ func (b *bed) refuses(r *request, words string) {
 
 // enters stands in for the leader.
 func (b *bed) enters(phase restorerecord.Phase) {
-	b.no(b.server.changeLog(b.Context(), "shop", false, func(log *restorerecord.Log) error {
+	b.no(restorerecord.Change(b.Context(), b.store, "shop", false, func(log *restorerecord.Log) error {
 		log.Restores[0].Enter(phase, time.Now())
 		return nil
 	}))

@@ -52,7 +52,13 @@ func choose(ctx context.Context, p *planner) error {
 			p.ops.Warn("the point lacks claim %s, which gets its nearest copy, of a different moment", claim.Name)
 		}
 	}
-	return nil
+	return chooseMissingDirectories(ctx, p, func(name string) (points.Copy, error) {
+		c, found := p.History.Nearest(name, point)
+		if !found || point.Reason == points.BeforeRestore { // an undo returns only what its restore has replaced
+			return c, points.ErrNoPoint
+		}
+		return c, nil
+	})
 }
 
 // findPoint returns the point that a person has named. For a claim, that may also be data which are in no point.
@@ -136,12 +142,6 @@ func chooseMissing(ctx context.Context, p *planner) error {
 		return err
 	}
 	for _, claim := range wantedClaims(p) {
-		if d, isDirectory := hostdirs.Parse(claim); isDirectory {
-			if err := chooseMissingDirectory(ctx, p, d); err != nil {
-				return err
-			}
-			continue
-		}
 		switch has, err := hasData(ctx, p, cmp.Or(p.As, claim)); {
 		case err != nil:
 			return err
@@ -163,6 +163,9 @@ func chooseMissing(ctx context.Context, p *planner) error {
 		}
 		p.copies = append(p.copies, c)
 	}
+	if err := chooseMissingDirectories(ctx, p, p.History.Latest); err != nil {
+		return err
+	}
 	return checkOneNamespace(p)
 }
 
@@ -180,7 +183,7 @@ func checkOneNamespace(p *planner) error {
 	return nil
 }
 
-// wantedClaims returns the claims and directories that belong to the subject. A namespace does not get a claim back that
+// wantedClaims returns the claims that belong to the subject. A namespace does not get a claim back that
 // was deleted before its last backup, and that no workload uses.
 func wantedClaims(p *planner) []string {
 	wanted := map[string]bool{}
@@ -196,19 +199,15 @@ func wantedClaims(p *planner) []string {
 	for _, point := range p.History.Candidates() {
 		for _, c := range point.Copies {
 			used := slices.ContainsFunc(workloads, func(w api.Object) bool { return savedobjects.Uses(w, c.Name()) })
-			if c.Directory != "" {
-				wasUsed := slices.ContainsFunc(p.saved, func(o savedobjects.Object) bool { return savedobjects.Uses(o.Saved, c.Name()) })
-				if used || wasUsed || !p.forNamespace() {
-					wanted[c.Name()] = true
-				}
-				continue
-			}
 			deletedSince := c.Reason == points.Deleted && c.Time.After(p.plan.Source.Time)
-			wanted[c.Claim] = wanted[c.Claim] || !p.forNamespace() || used || deletedSince
+			wanted[c.Name()] = wanted[c.Name()] || !p.forNamespace() || used || deletedSince
 		}
 	}
 	var names []string
 	for _, claim := range slices.Sorted(maps.Keys(wanted)) {
+		if _, isDirectory := hostdirs.Parse(claim); isDirectory {
+			continue
+		}
 		if wanted[claim] {
 			names = append(names, claim)
 		} else {

@@ -9,6 +9,7 @@ import (
 	"math"
 	"slices"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
+	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
@@ -86,8 +88,8 @@ func inspect(ctx context.Context, p *planner, d hostdirs.Directory) (hostdirs.St
 	return state, nil
 }
 
-// chooseMissingDirectory selects the newest copy of a directory that is missing or empty.
-func chooseMissingDirectory(ctx context.Context, p *planner, d hostdirs.Directory) error {
+// chooseMissingDirectory selects a copy of a directory that is missing or empty.
+func chooseMissingDirectory(ctx context.Context, p *planner, d hostdirs.Directory, pick func(name string) (points.Copy, error)) error {
 	if slices.ContainsFunc(p.History.Points, func(point points.Point) bool { return isContinued(p, d, point.Copies) }) {
 		return nil
 	}
@@ -100,7 +102,7 @@ func chooseMissingDirectory(ctx context.Context, p *planner, d hostdirs.Director
 			return nil
 		}
 	}
-	switch c, err := p.History.Latest(d.String()); {
+	switch c, err := pick(d.String()); {
 	case errors.Is(err, points.ErrNoPoint):
 	case err != nil:
 		return err
@@ -108,6 +110,53 @@ func chooseMissingDirectory(ctx context.Context, p *planner, d hostdirs.Director
 		p.copies = append(p.copies, c)
 	}
 	return nil
+}
+
+// wantedDirectories returns the directories with copies that belong to the subject.
+func wantedDirectories(p *planner) (wanted []hostdirs.Directory) {
+	workloads := p.workloads()
+	for _, o := range p.saved {
+		workloads = append(workloads, o.Saved)
+	}
+	for _, point := range p.History.Candidates() {
+		for _, c := range point.Copies {
+			d := hostdirs.Directory{Node: c.Node, Path: c.Directory}
+			if c.Directory == "" || slices.Contains(wanted, d) {
+				continue
+			}
+			if !p.forNamespace() || slices.ContainsFunc(workloads, func(w api.Object) bool { return savedobjects.Uses(w, c.Name()) }) {
+				wanted = append(wanted, d)
+			}
+		}
+	}
+	return wanted
+}
+
+// chooseMissingDirectories calls chooseMissingDirectory for the wanted directories that have no copy yet.
+func chooseMissingDirectories(ctx context.Context, p *planner, pick func(name string) (points.Copy, error)) error {
+	for _, d := range wantedDirectories(p) {
+		if p.restores(d.String()) {
+			continue
+		}
+		if err := chooseMissingDirectory(ctx, p, d, pick); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// warnOfUnpinned names the workloads whose next pods may get another node than the directory's.
+func warnOfUnpinned(p *planner, d hostdirs.Directory) {
+	for _, w := range p.workloads() {
+		s := savedobjects.TemplateOf(w).Spec
+		_, onEachNode := w.(*appsv1.DaemonSet)
+		hasClaim := slices.ContainsFunc(s.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil })
+		pinned := onEachNode || hasClaim || s.NodeName != "" || len(s.NodeSelector) > 0 || s.Affinity != nil
+		if !pinned && hostdirs.Uses(&s, d.Path) && p.State.Count("nodes", "") > 1 {
+			p.ops.Warn("%s may start on another node, with an empty %s: give it the nodeSelector %s=%s",
+				p.nameOf(w), d.Path, corev1.LabelHostname, d.Node)
+		}
+	}
 }
 
 // planDirectories adds a step for each directory. They follow the claims, with which the directories of a removed node must stay.
@@ -146,7 +195,8 @@ func checkTarget(p *planner, c points.Copy, target hostdirs.Directory) error {
 		return transfers.Refuse(transfers.WrongNode, "these files are in %s on node %s: copy them from there",
 			hostdirs.FormerPath(c.Directory, c.Handle), c.Node)
 	case slices.ContainsFunc(p.plan.Steps, overlaps):
-		return transfers.Refuse(transfers.Busy, "the point has several copies for %v: restore one directory at a time, as NODE:PATH", target)
+		return transfers.Refuse(transfers.Busy, "the point has several copies for %v: restore one directory at a time, as NODE:PATH",
+			target)
 	}
 	for _, pod := range usersOf(p, target) {
 		if pod.DeletionTimestamp == nil && metav1.GetControllerOf(pod) == nil {
@@ -180,16 +230,18 @@ func planDirectory(ctx context.Context, p *planner, c points.Copy, target hostdi
 		return transfers.Refuse(transfers.InUse, "directory %v is not empty: choose a new path with --as", target)
 	case needs[disk] > state.Room:
 		return transfers.Refuse(transfers.NoRoom, "directory %v cannot be restored: its file system has room for %s, but needs %s "+
-			"beside the present files: free space there. %s", target, claims.FormatSize(state.Room), claims.FormatSize(needs[disk]), elsewhere)
+			"beside the present files: free space there. %s",
+			target, claims.FormatSize(state.Room), claims.FormatSize(needs[disk]), elsewhere)
 	}
 	if target.Node != c.Node {
 		p.ops.Warn("directory %s returns on node %s, without devices, set-ID bits and capabilities: its pods must run there",
 			c.Name(), target.Node)
 	}
+	warnOfUnpinned(p, target)
 	noteStops(p, usersOf(p, target))
 	c.Stamp = ""
 	p.plan.Steps = append(p.plan.Steps, restorerecord.Step{
-		Directory: &restorerecord.Directory{Path: target.Path, Mount: hostdirs.MountOf(target.Path, state.Mount)},
+		Directory: &restorerecord.Directory{Path: target.Path, Mount: hostdirs.MountOf(target.Path, state.Mount), MayReplace: mayReplace},
 		Copy:      c,
 		Target:    transfers.Target{Node: target.Node, Replaces: state.HasData},
 	})

@@ -36,6 +36,7 @@ func checkMoment(ctx context.Context, p *planner) error {
 			continue
 		}
 		warnOfOtherData(p, workload)
+		warnOfHostPaths(p, workload)
 		warnOfWithheld(p, workload)
 		if err := checkVersion(p, workload); err != nil {
 			return err
@@ -75,23 +76,30 @@ func areOfOneMoment(first, last points.Copy) bool {
 	}
 }
 
+// staysOnHost is the warning about a workload and a path.
+const staysOnHost = "%s writes to %s on its host, which does not return with it, and stays as it is"
+
 // warnOfOtherData names the data of a workload that do not return.
 func warnOfOtherData(p *planner, workload api.Object) {
-	if !usesRestored(p, workload) && !p.hasMoment() {
-		return
-	}
 	for _, claim := range p.unrestored() {
-		if savedobjects.Uses(workload, claim) {
+		_, isDirectory := hostdirs.Parse(claim) // the database of its files mostly belongs to another workload
+		matters := usesRestored(p, workload) || p.hasMoment()
+		matters = matters || isDirectory && len(p.copies) > 0
+		if matters && savedobjects.Uses(workload, claim) {
 			p.ops.Warn("%s of %s keeps its present data, which are of a different moment", hostdirs.Describe(claim), p.nameOf(workload))
 		}
 	}
+}
+
+// warnOfHostPaths names the paths of a workload that neither return, nor are named by warnOfOtherData.
+func warnOfHostPaths(p *planner, workload api.Object) {
 	for _, written := range hostdirs.Written(&savedobjects.TemplateOf(workload).Spec) {
 		contains := func(name string) bool {
 			d, _ := hostdirs.Parse(name)
 			return beneath.Within(written, d.Path)
 		}
 		if !slices.ContainsFunc(append(p.plan.Names(), p.unrestored()...), contains) {
-			p.ops.Warn("%s writes to %s on its host, which does not return with it, and stays as it is", p.nameOf(workload), written)
+			p.ops.Warn(staysOnHost, p.nameOf(workload), written)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
@@ -81,6 +82,9 @@ func planUndo(ctx context.Context, p *planner, w rollback.Workload) error {
 			},
 			Target: transfers.Target{Claim: claim, Volume: pv, Node: data.Node, Replaces: true},
 		})
+	}
+	for _, written := range hostdirs.Written(&w.Template.Spec) {
+		p.ops.Warn(staysOnHost, w, written)
 	}
 	warnOfManager(p, w.Object)
 	if update.Undoing() {

@@ -139,6 +139,9 @@ func (a *attempt) cancel(ctx context.Context) error {
 // stampDirectory signs the description of the directory that a step replaces. The node stores it, and so has a restore point.
 func (a *attempt) stampDirectory(index int) error {
 	step := &a.Plan.Steps[index]
+	if !step.Directory.MayReplace { // without a stamp, the node replaces no files
+		return nil
+	}
 	lineage, err := cluster.Lineage(a.snap)
 	if err != nil {
 		return err

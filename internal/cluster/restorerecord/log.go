@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"time"
 
@@ -141,7 +142,7 @@ func (l *Log) fencedDirectories() (fences []hostdirs.Directory) {
 // maxConflicts limits the attempts to change a log that the leader is changing.
 const maxConflicts = 20
 
-// Change changes the log of a namespace, and retries on conflict.
+// Change changes the log of a namespace, and retries on conflict. It writes nothing if the log stays the same.
 func Change(ctx context.Context, st store.Store, namespace string, dryRun bool, change func(*Log) error) error {
 	for conflicts := 0; ; conflicts++ {
 		snap, err := st.Snapshot(ctx, store.At{Level: store.Linearizable})
@@ -152,7 +153,10 @@ func Change(ctx context.Context, st store.Store, namespace string, dryRun bool, 
 		if err != nil {
 			return err
 		}
-		if err := change(log); err != nil || dryRun || len(log.Restores) == 0 {
+		if err := change(log); err != nil || dryRun {
+			return err
+		}
+		if before, err := Load(snap, namespace); err != nil || reflect.DeepEqual(before, log) {
 			return err
 		}
 		if err := log.Save(ctx, st); !errors.Is(err, apierr.ErrConflict) || conflicts == maxConflicts {

@@ -89,8 +89,11 @@ type Directory struct {
 	Path string `json:"path"`
 	// Mount is the mount point of the file system that must have the directory.
 	Mount string `json:"mount,omitempty"`
-	// Problem says why the last attempt has to be repeated.
+	// MayReplace means that a person has agreed to replace whatever files the directory has.
+	MayReplace bool `json:"mayReplace,omitempty"`
+	// Problem says why the last attempt has to be repeated. Busy means that the directory was in use.
 	Problem string `json:"problem,omitempty"`
+	Busy    bool   `json:"busy,omitempty"`
 }
 
 // Name returns the name of the claim, or the directory as NODE:PATH.

@@ -8,6 +8,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
@@ -81,13 +82,13 @@ func Reads(workload api.Object, config api.Key) bool {
 	})
 }
 
-// keepNode lets a saved template that names a node name the present node. The workload has moved with its claims, which stay there.
+// keepNode lets a saved template that names a node, or writes to one, name the present node. The data stay there.
 func keepNode(saved *corev1.PodSpec, present corev1.PodSpec) {
-	if saved.NodeSelector[corev1.LabelHostname] == "" {
+	if saved.NodeSelector[corev1.LabelHostname] == "" && len(hostdirs.Written(saved)) == 0 {
 		return
 	}
 	if node := present.NodeSelector[corev1.LabelHostname]; node != "" {
-		saved.NodeSelector[corev1.LabelHostname] = node
+		saved.NodeSelector = labels.Merge(saved.NodeSelector, labels.Set{corev1.LabelHostname: node})
 	} else {
 		delete(saved.NodeSelector, corev1.LabelHostname)
 	}

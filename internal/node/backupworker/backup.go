@@ -38,6 +38,7 @@ func (w *Worker) backup(ctx context.Context, list []*volume, maxPause time.Durat
 }
 
 // groups returns the volumes that are captured together. If the node can clone all volumes, one moment for all pauses no pod for long.
+// A hook must neither hold its locks nor fail on behalf of other groups.
 func (w *Worker) groups(ctx context.Context, list []*volume) [][]*volume {
 	var groups [][]*volume
 	for i, v := range list {
@@ -46,7 +47,10 @@ func (w *Worker) groups(ctx context.Context, list []*volume) [][]*volume {
 		}
 		groups[len(groups)-1] = append(groups[len(groups)-1], v)
 	}
-	if len(groups) > 1 && w.canClone(ctx, list) {
+	if len(directories(list)) > 0 { // the database that knows a directory's files mostly runs in another pod
+		return [][]*volume{list}
+	}
+	if len(groups) > 1 && !w.hasHooks(list) && w.canClone(ctx, list) {
 		return [][]*volume{list}
 	}
 	return groups
@@ -80,6 +84,7 @@ func (w *Worker) backUpGroup(ctx context.Context, mounted []*volume, maxPause ti
 	tooSlow := fmt.Errorf("not finished after %v: the line is slow, or a sparse file is huge", limit)
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, tooSlow)
 	defer cancel()
+	w.readDirectories(ctx, directories(mounted))
 	err := w.withHooks(ctx, mounted[0].namespace(), mounted, func(finishHooks func()) error {
 		return w.capture(ctx, mounted, maxPause, finishHooks)
 	})
@@ -127,24 +132,23 @@ func checkFileSystem(t *local.Tree) error {
 	return t.Sync()
 }
 
-// capture backs up clones of the volumes, or else the volumes themselves. Directories cannot be cloned, so they come first, and the
-// volumes are cloned at the moment of their last pass.
+// capture backs up clones of the volumes, or else the volumes themselves. The directories have had their first pass. If they
+// need a second pass, the volumes are cloned again during that pause.
 func (w *Worker) capture(ctx context.Context, list []*volume, maxPause time.Duration, finishHooks func()) error {
 	c := &clones{local: w.Local, list: claimed(list)}
 	defer c.close()
 	if err := c.take(); err != nil {
 		return err
 	}
-	p := passes{worker: w, began: c.taken, maxPause: maxPause, atMoment: func() {}}
-	for _, v := range list {
+	p := passes{worker: w, maxPause: maxPause, atMoment: func() {}}
+	for _, v := range c.list {
+		v.began = c.taken
 		v.result.Note = pauseNote("in one pass", c.paused)
 	}
-	w.endWrites(directories(list))
-	if dirs := healthy(directories(list)); c.complete && len(dirs) > 0 {
-		c.close() // the first pass may take days
+	if dirs := healthy(directories(list)); c.complete {
 		cloning := p
 		cloning.atMoment = func() { failAll(c.list, c.take()) }
-		cloning.run(ctx, dirs)
+		cloning.settle(ctx, dirs)
 	}
 	if c.complete {
 		setCaptured(list)
@@ -154,7 +158,10 @@ func (w *Worker) capture(ctx context.Context, list []*volume, maxPause time.Dura
 		}
 	}
 	c.close()
-	p.run(ctx, healthy(list))
+	for _, v := range healthy(c.list) {
+		v.firstPass(ctx)
+	}
+	p.settle(ctx, healthy(list))
 	setCaptured(list)
 	return nil
 }
@@ -163,17 +170,6 @@ func setCaptured(list []*volume) {
 	now := time.Now()
 	for _, v := range list {
 		v.captured = now
-	}
-}
-
-// endWrites does for directories what a freeze does for volumes: every later write of a pod changes a ctime.
-func (w *Worker) endWrites(dirs []*volume) {
-	_, err := w.whilePaused(dirs, func() error { return nil })
-	for _, v := range dirs {
-		if err != nil && !errors.Is(err, errNewWriter) {
-			v.result.Inconsistent = err.Error()
-		}
-		v.result.Fail(v.dir.Sync())
 	}
 }
 

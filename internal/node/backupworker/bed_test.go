@@ -130,6 +130,9 @@ func newBed(t *testing.T, names ...string) *bed {
 func (b *bed) mountAll() {
 	b.files = nil
 	for _, v := range b.job.Volumes {
+		if v.Object == nil {
+			continue
+		}
 		tree, err := b.MountVolume(b.Context(), v.Object)
 		no(b.T, err)
 		b.Cleanup(func() { tree.Close() })

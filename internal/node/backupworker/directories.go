@@ -1,20 +1,25 @@
 package backupworker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/sandbox"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/volumes/inplace"
@@ -65,6 +70,9 @@ func (w *Worker) openDirectory(ctx context.Context, v *volume) error {
 	if len(dir.Submounts) > 0 {
 		v.result.Inconsistent = fmt.Sprintf("it lacks the file system that is mounted at %q: mount that elsewhere", dir.Submounts[0])
 	}
+	if part := w.linkedPart(v); part != "" {
+		v.result.Inconsistent = fmt.Sprintf("it lacks the files behind the link %q: mount the path that `realpath` prints", part)
+	}
 	v.result.Mount = dir.Mount
 	v.result.Used, err = dir.Used(ctx)
 	return err
@@ -72,29 +80,69 @@ func (w *Worker) openDirectory(ctx context.Context, v *volume) error {
 
 var errNewWriter = errors.New("a pod has started on the directory meanwhile")
 
-// whilePaused calls do while the pods are paused that can write to the directories in a list. It returns for how long they were paused.
-func (w *Worker) whilePaused(list []*volume, do func() error) (paused time.Duration, err error) {
+// whilePaused calls do while the pods are paused that can write to the directories in a list. It returns for how long they were
+// paused. After limit, it resumes the pods even if do hangs.
+func (w *Worker) whilePaused(list []*volume, limit time.Duration, do func() error) (paused time.Duration, err error) {
 	if len(directories(list)) == 0 {
 		return 0, do()
 	}
 	resumers := map[types.UID]func() error{}
-	defer func(began time.Time) {
+	resumeAll := sync.OnceValue(func() (err error) {
 		for _, resume := range resumers {
 			err = errors.Join(err, resume())
 		}
+		return err
+	})
+	defer func(began time.Time) {
+		err = errors.Join(err, resumeAll())
 		paused = time.Since(began)
 	}(time.Now())
 	if err := w.pauseWriters(list, resumers); err != nil {
 		return 0, err
 	}
 	count := len(resumers)
-	if err := do(); err != nil {
-		return 0, err
+	timer := time.AfterFunc(limit, func() { _ = resumeAll() }) // the deferred call gets the same error
+	err = do()
+	if inTime := timer.Stop(); err != nil || !inTime {
+		return 0, cmp.Or(err, errTooLong(limit))
 	}
 	if err := w.pauseWriters(list, resumers); err != nil || len(resumers) == count {
 		return 0, err
 	}
 	return 0, errNewWriter
+}
+
+// readDirectories makes the first pass of directories. That may take days, so it comes before the hooks. A short pause and a sync do
+// what a freeze does for a volume: every later write of a pod changes a ctime.
+func (w *Worker) readDirectories(ctx context.Context, dirs []*volume) {
+	began := time.Now()
+	paused, err := w.whilePaused(dirs, time.Minute, func() error { return nil })
+	for _, v := range dirs {
+		if err != nil && !errors.Is(err, errNewWriter) {
+			v.result.Inconsistent = err.Error()
+		}
+		v.began = began
+		v.result.Note = pauseNote("in one pass", paused)
+		v.result.Fail(v.dir.Sync())
+	}
+	for _, v := range healthy(dirs) {
+		v.firstPass(ctx)
+	}
+}
+
+// linkedPart returns a path below a directory to which a pod writes through a symbolic link, or "". The backup has only the link.
+func (w *Worker) linkedPart(v *volume) string {
+	for _, p := range filter.Slice(w.Pods(), v.isUsedBy) {
+		for _, part := range hostdirs.Written(&p.Spec) {
+			if !beneath.Within(part, v.Directory.Path) {
+				continue
+			}
+			if target, err := filepath.EvalSymlinks(part); err == nil && !beneath.Within(target, v.Directory.Path) {
+				return part
+			}
+		}
+	}
+	return ""
 }
 
 // pauseWriters pauses the writers that are not in resumers yet, and adds them. It never pauses the pods of other namespaces.
@@ -123,6 +171,7 @@ func (w *Worker) restoreDirectory(ctx context.Context, v *volume) error {
 	if err := w.checkDirectory(v); err != nil {
 		return err
 	}
+	w.awaitFence(ctx, d)
 	err := w.Directories.Replace(ctx, inplace.Replacement{
 		ID:      d.ID,
 		Path:    d.Path,
@@ -136,7 +185,10 @@ func (w *Worker) restoreDirectory(ctx context.Context, v *volume) error {
 			if !slices.Contains(w.Fenced(d.Namespace), d.Path) {
 				return apierr.New(apierr.ErrConflict, "the node has not heard of the restore yet")
 			}
-			return hostdirs.CheckMounted(d.Mount, s.Mount)
+			if err := hostdirs.CheckMounted(d.Mount, s.Mount); err != nil {
+				return fmt.Errorf("%w: mount it or, to restore without that disk, run `wherry restore PATH --to last-backup`", err)
+			}
+			return nil
 		},
 	})
 	used, inUse := errors.AsType[*inplace.UsedError](err)
@@ -151,7 +203,7 @@ func (w *Worker) restoreDirectory(ctx context.Context, v *volume) error {
 	}
 }
 
-// runsOn reports whether only the namespace's pods have a directory mounted.
+// runsOn reports whether only the namespace's pods have a directory mounted, and it has not lost its files.
 func (w *Worker) runsOn(v *volume) bool {
 	var users []string
 	for _, p := range w.Pods() {
@@ -159,7 +211,19 @@ func (w *Worker) runsOn(v *volume) bool {
 			users = append(users, string(p.UID))
 		}
 	}
-	_, err := w.Directories.Inspect(v.Directory.Path, users)
+	state, err := w.Directories.Inspect(v.Directory.Path, users)
+	if !state.HasData && v.Directory.Bytes > 0 {
+		return false
+	}
 	used, inUse := errors.AsType[*inplace.UsedError](err)
 	return !inUse || used.MountedAt == ""
+}
+
+// awaitFence gives the node's assignment, which may come from another member than the job, some time to catch up.
+func (w *Worker) awaitFence(ctx context.Context, d *job.Directory) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	for ctx.Err() == nil && !slices.Contains(w.Fenced(d.Namespace), d.Path) {
+		wake.Sleep(ctx, 50*time.Millisecond)
+	}
 }

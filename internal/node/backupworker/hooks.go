@@ -162,3 +162,11 @@ func readHooks(file string) ([]hook, error) {
 	err = json.Unmarshal(text, &list)
 	return list, err
 }
+
+// hasHooks reports whether any pod of the volumes has a hook, even an invalid one.
+func (w *Worker) hasHooks(list []*volume) bool {
+	return slices.ContainsFunc([]string{claims.PreHook, claims.PostHook}, func(phase string) bool {
+		found, err := w.hooks(list, phase)
+		return len(found) > 0 || err != nil
+	})
+}

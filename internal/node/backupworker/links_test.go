@@ -119,5 +119,5 @@ func TestRestoreWritesOnlyTheVolume(t *testing.T) {
 	outside := restic.Source{Stream: strings.NewReader("text"), File: "usr", Tag: job.Consistent}
 	summary, err := repository.Backup(t.Context(), outside)
 	no(t, err)
-	no(t, repository.Restore(t.Context(), summary.ID, device))
+	no(t, repository.Restore(t.Context(), summary.ID, sandbox.Volume{Device: device}))
 }

@@ -19,25 +19,18 @@ const maxTogether = 3
 
 // passes backs up volumes that cannot be cloned.
 type passes struct {
-	worker *Worker
-	// began is a time after which each write changes a ctime.
-	began    time.Time
+	worker   *Worker
 	maxPause time.Duration
-	// atMoment is called at each moment that the backups may turn out to show. The last call counts.
+	// atMoment is called during each pause. The backups show the moment of the last call.
 	atMoment func()
 }
 
-// run backs up the volumes while pods write, and then, frozen, the volumes that have changed.
-func (p passes) run(ctx context.Context, list []*volume) {
-	incomplete := map[*volume]bool{}
-	for _, v := range list {
-		incomplete[v] = !v.firstPass(ctx)
-	}
-	p.atMoment()
-	written := touchOthers(list, nil, p.began)
-	changed := filter.Slice(healthy(list), func(v *volume) bool { return incomplete[v] || slices.Contains(written, v) })
+// settle follows the first passes: it backs up the volumes that have changed again, while no pod can write to them.
+func (p passes) settle(ctx context.Context, list []*volume) {
+	written := touchOthers(list, nil)
+	changed := filter.Slice(healthy(list), func(v *volume) bool { return v.incomplete || slices.Contains(written, v) })
 	// A pause does not protect the mapped pages of a directory, so the next backup must read these files again.
-	defer func() { touchOthers(directories(changed), nil, p.began) }()
+	defer func() { touchOthers(directories(changed), nil) }()
 	for len(changed) > 0 {
 		if err := p.second(ctx, changed); err != nil {
 			for _, v := range changed {
@@ -47,7 +40,7 @@ func (p passes) run(ctx context.Context, list []*volume) {
 			return
 		}
 		// The first pass of another volume fits this second pass only if the volume is still unchanged.
-		late := touchOthers(healthy(list), changed, p.began)
+		late := touchOthers(healthy(list), changed)
 		if len(late) == 0 {
 			return
 		}
@@ -57,23 +50,23 @@ func (p passes) run(ctx context.Context, list []*volume) {
 
 // firstPass backs up a volume that is in use. The backup is not complete if it has failed, or if files have
 // vanished meanwhile.
-func (v *volume) firstPass(ctx context.Context) (complete bool) {
+func (v *volume) firstPass(ctx context.Context) {
 	summary, err := v.repository.Backup(ctx, restic.Source{Volume: v.files(), Tag: job.FirstPass})
 	v.result.Snapshot = summary
 	if !errors.Is(err, restic.ErrIncomplete) {
 		v.result.Fail(err)
 	}
-	return err == nil
+	v.incomplete = err != nil
 }
 
 // touchOthers calls touchChanged for the volumes that are not in except, and returns those that have changed.
-func touchOthers(list, except []*volume, since time.Time) []*volume {
+func touchOthers(list, except []*volume) []*volume {
 	var changed []*volume
 	for _, v := range list {
 		if slices.Contains(except, v) {
 			continue
 		}
-		written := touchChanged(v.path(), since)
+		written := touchChanged(v.path(), v.began)
 		if written {
 			changed = append(changed, v)
 		}
@@ -98,10 +91,19 @@ func (g gate) wait(ctx context.Context) error {
 // process that waits for a frozen file system cannot be paused.
 func (p passes) whileStill(list []*volume, do func() error) (time.Duration, error) {
 	var frozen time.Duration
-	paused, err := p.worker.whilePaused(list, func() (err error) {
+	paused, err := p.worker.whilePaused(list, p.maxPause, func() (err error) {
+		time.Sleep(2 * clockTick) // separates the pods' last writes from later writes
+		still := time.Now()
 		p.atMoment()
-		frozen, err = p.worker.Local.Freezer.Frozen(trees(list), do)
-		return err
+		if frozen, err = p.worker.Local.Freezer.Frozen(trees(list), do); err != nil {
+			return err
+		}
+		for _, v := range directories(list) {
+			if written := touchChanged(v.path(), still); written {
+				v.result.Inconsistent = "a program outside the namespace's pods has written to it meanwhile"
+			}
+		}
+		return nil
 	})
 	return max(paused, frozen), err
 }
@@ -131,7 +133,7 @@ func (p passes) second(ctx context.Context, list []*volume) error {
 			return context.Cause(ctx)
 		}
 	}
-	tooLong := fmt.Errorf("the changes could not be saved within a pause of %v: raise the setting backup-max-pause", p.maxPause)
+	tooLong := errTooLong(p.maxPause)
 	if len(claimed(list)) > 0 {
 		tooLong = fmt.Errorf("%w, or let the node clone volumes, by dm-snapshot, XFS or btrfs", tooLong)
 	}
@@ -167,4 +169,8 @@ func (v *volume) backUpChanges(ctx context.Context, g gate) (restic.Summary, err
 		Parent: v.result.Snapshot.ID,
 		Ready:  g.wait,
 	})
+}
+
+func errTooLong(maxPause time.Duration) error {
+	return fmt.Errorf("the changes could not be saved within a pause of %v: raise the setting backup-max-pause", maxPause)
 }

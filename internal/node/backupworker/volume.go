@@ -23,6 +23,9 @@ type volume struct {
 	// Either tree or dir is set while a backup has the data open.
 	tree *local.Tree
 	dir  *inplace.Tree
+	// began is a time before the first pass, after which each write changes a ctime. incomplete means that this pass has missed files.
+	began      time.Time
+	incomplete bool
 	// captured is a time after which the backup has no data.
 	captured time.Time
 }

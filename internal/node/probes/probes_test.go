@@ -310,3 +310,24 @@ func TestStartWhileTheClockWasAhead(t *testing.T) {
 		}
 	})
 }
+
+func TestProbesRestDuringAPause(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		start := time.Now()
+		from := start.Add(100 * time.Millisecond) // during the first check
+		until := start.Add(30 * time.Second)
+		cfg := Config{Period: time.Second, Timeout: time.Second, Successes: 1, Failures: 1}
+		cfg.PausedSince = func(since time.Time) bool { return time.Now().After(from) && since.Before(until) }
+		checks := 0
+		hang := func(ctx context.Context) (Result, string) {
+			checks++
+			<-ctx.Done()
+			return Failure, ""
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		Run(ctx, cfg, start, hang, func(Outcome) { cancel() })
+		if took := time.Since(start); checks != 2 || took != 31*time.Second {
+			t.Errorf("check %d has counted, after %v; want check 2, after 31s", checks, took)
+		}
+	})
+}

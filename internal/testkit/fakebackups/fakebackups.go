@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // Repository records its backups in the real catalog. Do not change it during a call.
@@ -26,6 +27,8 @@ type Repository struct {
 	Store *store.Local
 	// Bytes is the size of the next backups of claims.
 	Bytes int64
+	// Mount is the mount point of the directories.
+	Mount string
 	// Unreadable is the error of ReadNamespace, and Unserved a part of its result.
 	Unreadable error
 	Unserved   []string
@@ -39,11 +42,21 @@ type state struct {
 	snap *store.Snapshot
 }
 
-// BackUp backs up some bound claims of a namespace, and then the state. The backups get the IDs 00000001, 00000002 and so on.
+// BackUp backs up some bound claims and directories of a namespace, and then the state.
+// The backups get the IDs 00000001, 00000002 and so on.
 func (r *Repository) BackUp(t testing.TB, namespace string, names ...string) {
 	t.Helper()
 	snap := r.Store.Mem().Snapshot()
 	for _, name := range names {
+		if d, isDirectory := hostdirs.Parse(name); isDirectory {
+			r.add(t, backupcatalog.Series{
+				Name:         name,
+				Directory:    &backupcatalog.Directory{Namespace: namespace, Path: d.Path, Mount: r.Mount},
+				NamespaceUID: snap.Lookup(api.Key{Resource: "namespaces", Name: namespace}).GetUID(),
+				Node:         d.Node,
+			})
+			continue
+		}
 		claim := snap.Lookup(api.Key{Resource: "persistentvolumeclaims", Namespace: namespace, Name: name}).(*corev1.PersistentVolumeClaim)
 		v := snap.Lookup(api.Key{Resource: "persistentvolumes", Name: claim.Spec.VolumeName}).(*corev1.PersistentVolume)
 		series := backupcatalog.Series{

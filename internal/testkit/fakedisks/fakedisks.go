@@ -20,6 +20,8 @@ type Disk struct {
 	// Volumes has the bytes of each volume with data.
 	Volumes map[string]int64
 	Deleted []*corev1.PersistentVolume
+	// Directories has the state of each path.
+	Directories map[string]*internalv1.InspectDirectoryResponse
 	// Away makes calls fail at once, and Hangs makes them wait until their context ends.
 	Away, Hangs bool
 }

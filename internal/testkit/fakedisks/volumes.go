@@ -1,6 +1,7 @@
 package fakedisks
 
 import (
+	"cmp"
 	"context"
 
 	"google.golang.org/grpc"
@@ -43,4 +44,11 @@ func (d *Disk) ListDeletedVolumes(
 		answers.left = append(answers.left, &internalv1.ListDeletedVolumesResponse{Volume: encoded})
 	}
 	return answers, d.reach(ctx)
+}
+
+// InspectDirectory implements internalv1.NodeClient. Unknown paths are missing, on a file system with 1 GiB of room.
+func (d *Disk) InspectDirectory(
+	ctx context.Context, r *internalv1.InspectDirectoryRequest, _ ...grpc.CallOption,
+) (*internalv1.InspectDirectoryResponse, error) {
+	return cmp.Or(d.Directories[r.GetPath()], &internalv1.InspectDirectoryResponse{Mount: "/", RoomBytes: 1 << 30}), d.reach(ctx)
 }

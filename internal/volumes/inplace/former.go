@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -71,13 +70,19 @@ func (d *Directories) age(ctx context.Context, id string, elapsed time.Duration)
 	if err != nil {
 		return err
 	}
+	if age, found := d.unsaved.Load(id); found {
+		r.Age = max(r.Age, age.(time.Duration))
+	}
 	r.Age += elapsed
 	if r.Age < d.KeepFor {
-		return d.save(r)
+		if err = d.save(r); err != nil {
+			d.unsaved.Store(id, r.Age)
+		}
+		return err
 	}
 	w, err := openWorkspace(r.Path, id)
 	if errors.Is(err, fs.ErrNotExist) {
-		return os.Remove(d.recordFile(id))
+		return d.forget(r)
 	} else if err != nil {
 		return err
 	}
@@ -108,5 +113,5 @@ func (d *Directories) expire(ctx context.Context, r *record, w workspace) error 
 	if err := w.clear(); err != nil {
 		return err
 	}
-	return os.Remove(d.recordFile(r.ID))
+	return d.forget(r)
 }

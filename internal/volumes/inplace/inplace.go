@@ -35,6 +35,8 @@ type Directories struct {
 	changing keyed.Locks
 	// arrived has the bytes that the running replacement of a path has written.
 	arrived sync.Map
+	// unsaved has the age of each record that could not be written. A former directory must also expire on a full disk.
+	unsaved sync.Map
 	// afterStep lets tests end a replacement between two steps.
 	afterStep func()
 }

@@ -58,10 +58,11 @@ func (d *Directories) Replace(ctx context.Context, want Replacement) error {
 	if done, err := d.settle(want.ID); done || err != nil {
 		return unlessDone(done, err)
 	}
-	if _, err := d.admit(want); err != nil {
+	state, err := d.admit(want)
+	if err != nil {
 		return err
 	}
-	failed := d.replace(ctx, want)
+	failed := d.replace(ctx, want, state.Mount)
 	done, err := d.settle(want.ID)
 	return unlessDone(done, cmp.Or(errors.Join(failed, err), errors.New("it was moved during the restore")))
 }
@@ -87,9 +88,23 @@ func (d *Directories) admit(want Replacement) (State, error) {
 	}
 }
 
+// patience is how long complete data wait for a user of the directory, such as a scanner, before they are given up.
+const patience = 2 * time.Minute
+
+func (d *Directories) admitPatiently(ctx context.Context, want Replacement) (State, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	for {
+		state, err := d.admit(want)
+		if _, inUse := errors.AsType[*UsedError](err); !inUse || !wake.Sleep(ctx, time.Second) {
+			return state, err
+		}
+	}
+}
+
 // replace makes one attempt, after which the caller must call settle.
-func (d *Directories) replace(ctx context.Context, want Replacement) error {
-	r := &record{ID: want.ID, Path: want.Path, Stamp: want.Stamp, From: want.From}
+func (d *Directories) replace(ctx context.Context, want Replacement, mount string) error {
+	r := &record{ID: want.ID, Path: want.Path, Mount: mount, Stamp: want.Stamp, From: want.From}
 	if err := d.save(r); err != nil {
 		return err
 	}
@@ -113,7 +128,7 @@ func (d *Directories) replace(ctx context.Context, want Replacement) error {
 	if err := d.prepareSwap(ctx, r, source, target); err != nil {
 		return err
 	}
-	state, err := d.admit(want)
+	state, err := d.admitPatiently(ctx, want)
 	if err := cmp.Or(err, context.Cause(ctx)); err != nil {
 		return err
 	}
@@ -215,7 +230,7 @@ func (d *Directories) settle(id string) (done bool, err error) {
 	case missing && r.Done:
 		return true, nil
 	case missing && !r.Swapping:
-		return false, os.Remove(d.recordFile(id))
+		return false, d.forget(r)
 	case err != nil: // the disk may be mounted later
 		return r.Done, err
 	}
@@ -229,7 +244,7 @@ func (d *Directories) settle(id string) (done bool, err error) {
 		return r.Done, err
 	}
 	if !r.Done {
-		return false, os.Remove(d.recordFile(id))
+		return false, d.forget(r)
 	}
 	if r.From != "" { // its workspace is empty now
 		_, err = d.settle(r.From)

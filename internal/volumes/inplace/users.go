@@ -84,7 +84,7 @@ func checkUnused(table []*mountinfo.Info, path string, stoppedPods []string) err
 // rebase returns a path below from as the same path below to.
 func rebase(path, from, to string) string { return beneath.Path(to, strings.TrimPrefix(path, from)) }
 
-// isStopped reports whether a cgroup or a mount point is of a pod that does not count.
+// isStopped reports whether a cgroup, a mount point or the layers of a root are of a pod that does not count.
 func (s userSearch) isStopped(text string) bool {
 	return slices.ContainsFunc(s.stoppedPods, func(uid string) bool { return strings.Contains(text, uid) })
 }
@@ -96,6 +96,9 @@ func (s userSearch) pathsOf(process string) (aliases []string, mountedAt string)
 		return known, ""
 	}
 	table, _ := mountinfo.GetMountsFromReader(strings.NewReader(readProc(process, "mountinfo")), nil)
+	if s.isStopped(mountOf(table, "/").VFSOptions) { // a probe enters its container's namespace before its cgroup
+		return nil, ""
+	}
 	for _, m := range table {
 		isOwn := m.Mountpoint == s.own.Mountpoint && m.Root == s.own.Root
 		switch {

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
@@ -30,6 +31,8 @@ type record struct {
 	ID    string `json:"id"`
 	Path  string `json:"path"`
 	Stamp string `json:"stamp,omitempty"`
+	// Mount is the mount point of the path's file system.
+	Mount string `json:"mount"`
 	// From is the replacement whose former directory returns. Without it, the data are in incoming.
 	From string `json:"from,omitempty"`
 	// Swapping means that the data were complete, and may have been moved to Path. Done means that they have been.
@@ -85,6 +88,19 @@ func (d *Directories) save(r *record) error {
 		return err
 	}
 	return atomicfile.Write(d.recordFile(r.ID), text, 0o600)
+}
+
+// forget removes the record of a replacement whose workspace is missing, unless only its disk is not mounted.
+func (d *Directories) forget(r *record) error {
+	table, err := mountinfo.GetMounts(nil)
+	if err != nil {
+		return err
+	}
+	if mountOf(table, r.Path).Mountpoint != r.Mount {
+		return fmt.Errorf("its disk is not mounted at %s", r.Mount)
+	}
+	d.unsaved.Delete(r.ID)
+	return os.Remove(d.recordFile(r.ID))
 }
 
 func (d *Directories) stepped() {
