@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/backup/restic"
+	"github.com/wherry-project/wherry/internal/backup/sandbox"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 )
@@ -30,6 +32,19 @@ func (a *Scheduler) FindBackup(ctx context.Context, namespace, claim, id string)
 		found.Warnings = append(found.Warnings, "backup "+c.generation.ID+" may not be crash-consistent")
 	}
 	return found, nil
+}
+
+// VerifyBackup reads all data of a backup, and compares them with their checksums.
+func (a *Scheduler) VerifyBackup(ctx context.Context, series, id string) error {
+	v, err := a.current(ctx)
+	if err != nil {
+		return err
+	}
+	e := v.Find(series)
+	if e == nil {
+		return errNoSuchBackup
+	}
+	return v.withOwnKey(e).Dump(ctx, id, sandbox.Data, func(io.Reader) error { return nil }) // Dump reads the rest
 }
 
 // choice is a backup to restore.

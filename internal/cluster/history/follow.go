@@ -92,7 +92,8 @@ func outcome(r *restorerecord.Restore, namespace string) error {
 			"another, or return to the start with --to before-restore; "+
 			"`wherry -n %s restore --cancel` starts the pods on the data as they are", r.Problem, namespace)
 	case slices.ContainsFunc(r.Plan.Steps, func(step restorerecord.Step) bool { return !step.Done }):
-		return transfers.Refuse(transfers.Failed, "the restore has failed, and each claim keeps its present data: %s", r.Problem)
+		return transfers.Refuse(transfers.Failed, "the restore has failed, and each claim keeps its present data: %s. Remove the "+
+			"cause, or choose another point of `wherry -n %s history`", r.Problem, namespace)
 	default:
 		return transfers.Refuse(transfers.Failed, "some objects have not returned: %s", r.Problem)
 	}

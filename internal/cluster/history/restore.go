@@ -149,6 +149,11 @@ func (s *Server) findOrBegin(
 	if r.GetEtag() != "" && r.GetEtag() != wanted.Plan.ETag() {
 		return nil, transfers.Refuse(transfers.Busy, "the plan has changed meanwhile, and nothing was restored: repeat the command")
 	}
+	if !r.GetValidateOnly() {
+		if err := s.verify(ctx, request.Namespace, wanted.Plan); err != nil {
+			return nil, err
+		}
+	}
 	wanted.Began = time.Now()
 	wanted.Enter(restorerecord.Preparing, wanted.Began)
 	var result *restorerecord.Restore

@@ -174,3 +174,15 @@ func TestCancelRestore(t *testing.T) {
 		b.wantError(cancel(b, "data", false), "no such unfinished or failed restore")
 	})
 }
+
+func TestBackupsAreReadBeforeAnyIsRestored(t *testing.T) {
+	runWithData(t, "a damaged backup is refused, and a large one is not awaited", func(b *bed) {
+		b.live(bound("logs", "l"), backup("data", "logs"))
+		r := requestFor(points.LastBackup)
+		r.Subject = nil
+		b.backups.Damaged = "00000002"
+		b.refuses(r, "of claim logs is damaged")
+		b.backups.Endless = "00000001"
+		b.accepts(r)
+	})
+}

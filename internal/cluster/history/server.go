@@ -35,7 +35,7 @@ type Server struct {
 
 	Store      store.Store
 	Nodes      Nodes
-	Repository restoreplan.Repository
+	Repository Repository
 	// As returns the API for a user.
 	As func(api.User) transfers.Objects
 	// Identify authenticates the caller.

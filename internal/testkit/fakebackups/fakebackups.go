@@ -29,6 +29,8 @@ type Repository struct {
 	Bytes int64
 	// Mount is the mount point of the directories.
 	Mount string
+	// Damaged is the ID of a backup that VerifyBackup refuses, and Endless that of a backup that it never finishes.
+	Damaged, Endless string
 	// Unreadable is the error of ReadNamespace, and Unserved a part of its result.
 	Unreadable error
 	Unserved   []string
@@ -109,6 +111,17 @@ func (r *Repository) FindBackup(_ context.Context, namespace, claim, id string) 
 		}
 	}
 	return backupcatalog.Found{}, errNoBackup
+}
+
+// VerifyBackup implements history.Repository.
+func (r *Repository) VerifyBackup(ctx context.Context, _, id string) error {
+	switch id {
+	case r.Damaged:
+		return errors.New("ciphertext verification failed")
+	case r.Endless:
+		<-ctx.Done()
+	}
+	return ctx.Err()
 }
 
 // ReadNamespace implements restoreplan.Repository.
