@@ -24,11 +24,16 @@ import (
 // composeBed returns a cluster of one member and two nodes, on whose node n1 `wherry` works too.
 func composeBed(t *testing.T, name string) *harness.Cluster {
 	d := harness.WithBusybox(t, harness.NewBed(t, name, 1, 2, ""))
+	prepareCompose(d)
+	return d
+}
+
+// prepareCompose gives n1 a kubeconfig, and the cluster limits that a busy machine can meet.
+func prepareCompose(d *harness.Cluster) {
 	kubeconfig, err := d.Bed.Kubeconfig()
 	d.Check(err)
 	d.On("n1", string(kubeconfig), "install", "-m", "600", "/dev/stdin", "/root/.kube/config")
-	d.Sh(testbed.Client, fixture.Unscheduled+" --from-literal=node-monitor-grace-period=10m")
-	return d
+	d.Sh(testbed.Client, fixture.Unscheduled+" --from-literal=node-monitor-grace-period=10m --from-literal=backup-max-pause=10m")
 }
 
 // checkClosed checks that a network command works in one service, and gets no answer in a service of another network.
@@ -164,7 +169,7 @@ func TestComposeApplication(t *testing.T) {
 	}
 
 	c.Do("compose up -d --size 512Mi --wait", "Pulled", `app: host path "/var/tmp/shop/uploads", writable`, "shop_db-1  Healthy",
-		"migrate-1  Exited", "app-1  Started", "is not backed up")
+		"migrate-1  Exited", "app-1  Started", "Not backed up until")
 	visit("hello rows= cache= photo")
 	add("a", "rows=a cache=a")
 	harness.Eventually(t, func() error { return browse(d, "8081", "/", "the shop") })
@@ -209,7 +214,8 @@ func TestComposeApplication(t *testing.T) {
 	c.Do("compose stop; compose ps -a app; compose start", "app-1  Stopped", "Exited", "app-1  Started")
 	c.Do("compose restart shop_db", "shop_db-1  Stopped", "shop_db-1  Started")
 	visit("rows=a cache=a")
-	c.Do("compose down; wherry -n shop get pods,services,ingresses,secrets", "No resources found")
+	c.Do("compose down; wherry -n shop get pods,services,ingresses,secrets --field-selector metadata.name!=wherry-compose.files",
+		"No resources found")
 	c.Do("compose up -d")
 	visit("rows=a cache=a")
 	add("b", "rows=ab cache=ab")
@@ -217,12 +223,8 @@ func TestComposeApplication(t *testing.T) {
 	t.Log("the bind mount becomes a claim")
 	d.Sh("n2", "mkdir /var/usb")
 	d.Sh(testbed.Client, "wherry backup configure --passphrase-file - n2:/var/usb <<<secret")
-	list := d.Sh(testbed.Client, "wherry backup list")
-	command := regexp.MustCompile("uploads on node n1.* is not backed up.*`(.*)`").FindStringSubmatch(list)
-	if command == nil {
-		t.Fatalf("backup list does not name the bind mount:\n%s", list)
-	}
-	c.Do("cd /; "+command[1]+" --size 64Mi", "app-1  Stopped", "uploads  Copied", "app-1  Started")
+	c.Do("compose up -d --no-backup ./uploads; wherry backup list", "uploads, to which namespace shop writes, is not backed up")
+	c.Do("compose up -d --copy ./uploads --size 64Mi", "app-1  Stopped", "uploads  Copied", "app-1  Started")
 	c.Do("rm -r uploads; compose up -d", "app-1  Running")
 	visit("rows=ab cache=ab photo")
 

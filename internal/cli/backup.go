@@ -1,25 +1,25 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
-	"k8s.io/client-go/kubernetes"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 func backupCommand(s *session) *cobra.Command {
 	b := &backups{session: s}
 	root := &cobra.Command{
-		Use: "backup", Short: "Back up the cluster and its claims every night",
-		Long: "Back up the cluster's state and all local claims every night, with restic. " +
+		Use: "backup", Short: "Back up the cluster and its data every night",
+		Long: "Back up the cluster's state, all local claims, and the directories that pods name, every night, with restic. " +
 			"`wherry restore` brings them back. These commands need the administrator's kubeconfig.\n\n" +
 			"If all machines are lost, `wherry cluster create --restore REPOSITORY` brings everything back.",
 		Example: "  wherry backup configure n1:/mnt/usb/wherry --passphrase-file passphrase\n" +
@@ -36,7 +36,6 @@ type backups struct {
 	*session
 	address string
 	client  wherryv1.BackupsClient
-	kube    kubernetes.Interface
 	// namespace is that of the flag, or else of the kubeconfig.
 	namespace string
 }
@@ -53,13 +52,6 @@ func (b *backups) connected(f func(context.Context, []string) error) func(*cobra
 		if b.namespace, _, err = b.flags.ToRawKubeConfigLoader().Namespace(); err != nil {
 			return err
 		}
-		config, err := b.flags.ToRESTConfig()
-		if err != nil {
-			return err
-		}
-		if b.kube, err = kubernetes.NewForConfig(config); err != nil {
-			return err
-		}
 		return f(ctx, args)
 	})
 }
@@ -67,8 +59,8 @@ func (b *backups) connected(f func(context.Context, []string) error) func(*cobra
 // stateSeries is the name of the series with the cluster's state.
 const stateSeries = "cluster"
 
-// selected returns the series with the given names, and the series of the claims with such names. Without
-// names, it returns the series of the namespace in the flag, or else all series.
+// selected returns the series with the given names, and the series of the claims and directories with such names. Without
+// names, it returns the series of the namespace in the flag, or else all series. Only the omitted paths of their namespaces remain.
 func (b *backups) selected(ctx context.Context, names []string) (*wherryv1.ListBackupsResponse, error) {
 	list, err := b.client.ListBackups(ctx, &wherryv1.ListBackupsRequest{}, grpc.MaxCallRecvMsgSize(64<<20))
 	if err != nil {
@@ -80,24 +72,41 @@ func (b *backups) selected(ctx context.Context, names []string) (*wherryv1.ListB
 	list.Series = slices.DeleteFunc(list.GetSeries(), func(s *wherryv1.BackupSeries) bool {
 		return !b.selects(names, s)
 	})
-	var missing []string
 	for _, name := range names {
-		named := func(s *wherryv1.BackupSeries) bool { return b.isNamed(s, name) }
-		if !slices.ContainsFunc(list.GetSeries(), named) {
-			missing = append(missing, name)
+		if !slices.ContainsFunc(list.GetSeries(), func(s *wherryv1.BackupSeries) bool { return b.isNamed(s, name) }) {
+			return nil, b.errUnknown(name)
 		}
 	}
-	if len(missing) > 0 || len(list.GetSeries()) == 0 {
-		what := strings.TrimSpace("claim " + strings.Join(missing, ", "))
-		return nil, fmt.Errorf("namespace %s has no %s with backups or with a local volume: "+
-			"`wherry backup list` shows all namespaces", b.namespace, what)
+	list.OmittedPaths = filter.Slice(list.GetOmittedPaths(), func(o *wherryv1.OmittedPath) bool {
+		if len(names) == 0 {
+			return b.covers(o.GetNamespace())
+		}
+		return slices.ContainsFunc(list.GetSeries(), func(s *wherryv1.BackupSeries) bool { return s.GetNamespace() == o.GetNamespace() })
+	})
+	if len(list.GetSeries()) == 0 {
+		b.warnOfOmitted(list.GetOmittedPaths())
+		return nil, fmt.Errorf("namespace %s has no claim with a local volume, and no directory that is backed up: "+
+			"`wherry backup list` shows all namespaces", b.namespace)
 	}
 	return list, nil
 }
 
+func (b *backups) errUnknown(name string) error {
+	if dir, isDirectory, _ := parseDirectory(name); isDirectory {
+		return fmt.Errorf("directory %s is not among those of `wherry backup list`: to add it, %s", cmp.Or(dir, name), addDirectory)
+	}
+	return fmt.Errorf("namespace %s has no claim %s with backups or with a local volume: `wherry backup list` shows all namespaces",
+		b.namespace, name)
+}
+
+// covers reports whether the flag -n is missing, or names a namespace.
+func (b *backups) covers(namespace string) bool {
+	return *b.flags.Namespace == "" || namespace == b.namespace
+}
+
 func (b *backups) selects(names []string, s *wherryv1.BackupSeries) bool {
 	if len(names) == 0 {
-		return *b.flags.Namespace == "" || s.GetNamespace() == b.namespace
+		return b.covers(s.GetNamespace())
 	}
 	return slices.ContainsFunc(names, func(name string) bool { return b.isNamed(s, name) })
 }
@@ -106,7 +115,7 @@ func (b *backups) selects(names []string, s *wherryv1.BackupSeries) bool {
 func (b *backups) isNamed(s *wherryv1.BackupSeries, name string) bool {
 	if dir, isDirectory, err := parseDirectory(name); isDirectory {
 		own, _ := hostdirs.Parse(s.GetDirectory())
-		return err == nil && b.selects(nil, s) && slices.Contains([]string{own.Path, own.String()}, dir)
+		return err == nil && b.covers(s.GetNamespace()) && slices.Contains([]string{own.Path, own.String()}, dir)
 	}
 	namesClaim := name == s.GetClaim() && s.GetNamespace() == b.namespace
 	return name == s.GetName() || namesClaim

@@ -13,8 +13,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/prototime"
-	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 	"github.com/wherry-project/wherry/internal/report"
 )
 
@@ -24,9 +25,9 @@ func (b *backups) list() *cobra.Command {
 		Aliases:   []string{"ls"},
 		Short:     "List the backups",
 		ValidArgs: []string{stateSeries},
-		Long: "List the last backup and drill of the cluster's state and of each claim, " +
-			"what has failed, and the bind mounts of Compose projects, which are not backed up. " +
-			"With `cluster`, list the backups of the state. `wherry history` lists those of claims.",
+		Long: "List the last backup and drill of the cluster's state and of each claim and directory, " +
+			"what has failed, and the writable host paths that are not backed up. " +
+			"With `cluster`, list the backups of the state. `wherry history` lists those of claims and directories.",
 		RunE: b.connected(b.printList),
 	}
 	cmd.Flags().BoolP("all-namespaces", "A", true, "list all namespaces, unless -n names one")
@@ -36,10 +37,12 @@ func (b *backups) list() *cobra.Command {
 // printList prints the series, or the generations of the state.
 func (b *backups) printList(ctx context.Context, names []string) error {
 	if i := slices.IndexFunc(names, func(name string) bool { return name != stateSeries }); i >= 0 {
-		return fmt.Errorf("the backups of a claim are among its restore points: run `wherry -n %s history pvc/%s`", b.namespace, names[i])
-	}
-	if len(names) == 0 { // also if there are no backups to list
-		defer b.warnOfBindMounts(ctx)
+		subject := names[i]
+		if _, isDirectory, _ := parseDirectory(subject); !isDirectory {
+			subject = "pvc/" + subject
+		}
+		return fmt.Errorf("these backups are among the restore points: run `wherry -n %s history %s`",
+			b.namespace, translate.ShellLine(subject))
 	}
 	list, err := b.selected(ctx, names)
 	if err != nil {
@@ -58,20 +61,25 @@ func (b *backups) printList(ctx context.Context, names []string) error {
 	for _, s := range list.GetSeries() {
 		b.warnAll(s.GetProblems())
 	}
+	b.warnOfOmitted(list.GetOmittedPaths())
 	return nil
 }
 
-// warnOfBindMounts names the data of Compose projects that no backup has.
-func (b *backups) warnOfBindMounts(ctx context.Context) {
-	warnings, err := deploy.Unprotected(ctx, b.kube, *b.flags.Namespace)
-	if err != nil && ctx.Err() == nil {
-		warnings = append(warnings, "the bind mounts of Compose projects, which are not backed up, cannot be listed: "+err.Error())
+// addDirectory says how a directory gets into the backups.
+const addDirectory = "run `wherry compose up -d --backup PATH`, or name its volume in the pod's annotation " + podspec.BackupDirectories
+
+// warnOfOmitted names the paths to which pods write, and which no backup has.
+func (c *console) warnOfOmitted(list []*wherryv1.OmittedPath) {
+	for _, o := range list {
+		fmt.Fprintf(c.ErrOut, "Warning: %s, to which namespace %s writes, is not backed up\n", oneLine(o.GetPath()), o.GetNamespace())
 	}
-	b.warnAll(warnings)
+	if len(list) > 0 {
+		fmt.Fprintf(c.ErrOut, "To back up a directory, %s.\n", addDirectory)
+	}
 }
 
 func printSeries(w io.Writer, list []*wherryv1.BackupSeries) {
-	fmt.Fprintln(w, "NAMESPACE\tCLAIM\tGENERATIONS\tBACKUP\tDRILL\tSTATUS")
+	fmt.Fprintln(w, "NAMESPACE\tDATA\tGENERATIONS\tBACKUP\tDRILL\tSTATUS")
 	for _, s := range list {
 		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\n",
 			cmp.Or(s.GetNamespace(), "-"), cmp.Or(s.GetClaim(), oneLine(s.GetDirectory()), "<cluster>"), len(s.GetGenerations()),

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // The tasks that a user can request.
@@ -25,10 +27,10 @@ const (
 func (b *backups) now() *cobra.Command {
 	var anew bool
 	cmd := &cobra.Command{
-		Use: "now [CLAIM…]", Short: "Back up now", ValidArgsFunction: b.complete(claimsResource),
-		Long: "Back up the named claims, the claims of the namespace given by -n, or else all claims. " +
-			"Unless claims are named, the cluster's state follows. Claims that a pod uses together are always backed up together. " +
-			"The backup continues if the command is interrupted.",
+		Use: "now [CLAIM|DIRECTORY…]", Short: "Back up now", ValidArgsFunction: b.complete(claimsResource),
+		Long: "Back up the named claims and directories, those of the namespace given by -n, or else all. " +
+			"Without names, the cluster's state follows. Data that a pod uses together are always backed up together. " +
+			"The backup continues if the command is interrupted.\n\n" + aboutDirectories,
 		RunE: b.connected(func(ctx context.Context, args []string) error {
 			return b.backUp(ctx, args, anew)
 		}),
@@ -42,7 +44,7 @@ func (b *backups) now() *cobra.Command {
 func (b *backups) backUp(ctx context.Context, args []string, anew bool) error {
 	if anew {
 		if len(args) == 0 {
-			return errors.New("--new needs the name of a claim")
+			return errors.New("--new needs the name of a claim or a directory")
 		}
 		if err := b.runOnSelected(ctx, taskClose, args); err != nil {
 			return err
@@ -53,9 +55,9 @@ func (b *backups) backUp(ctx context.Context, args []string, anew bool) error {
 
 func (b *backups) drill() *cobra.Command {
 	return &cobra.Command{
-		Use: "drill [CLAIM…]", Short: "Restore backups on trial", ValidArgsFunction: b.complete(claimsResource),
+		Use: "drill [CLAIM|DIRECTORY…]", Short: "Restore backups on trial", ValidArgsFunction: b.complete(claimsResource),
 		Long: "Run the weekly drill now: restore the newest backups on trial, and compare them with their " +
-			"checksums. The claims are selected as for `wherry backup now`, and are not changed.",
+			"checksums. Claims and directories are selected as for `wherry backup now`, and are not changed.",
 		RunE: b.connected(func(ctx context.Context, args []string) error {
 			return b.runOnSelected(ctx, taskDrill, args)
 		}),
@@ -64,18 +66,18 @@ func (b *backups) drill() *cobra.Command {
 
 func (b *backups) forget() *cobra.Command {
 	return &cobra.Command{
-		Use:   "forget CLAIM|SERIES",
-		Short: "Remove the backups of a deleted claim for good",
+		Use:   "forget CLAIM|DIRECTORY|SERIES",
+		Short: "Remove the backups of a deleted claim or a former directory for good",
 		Args:  cobra.ExactArgs(1),
-		Long: "Remove the backups of the deleted claims with a name, which otherwise stay. " +
-			"They cannot be brought back.\n\n" +
-			"The backups of an existing claim are removed only by the name of their series, " +
+		Long: "Remove the backups of the deleted claims with a name, or of a directory that is no longer backed up. " +
+			"They otherwise stay, and cannot be brought back.\n\n" +
+			"The backups of an existing claim or directory are removed only by the name of their series, " +
 			"which `wherry history pvc/CLAIM -o wide` shows.",
 		RunE: b.connected(func(ctx context.Context, args []string) error { return b.remove(ctx, args[0]) }),
 	}
 }
 
-// remove removes the series with a name, or the ended series of the claim with that name.
+// remove removes the series with a name, or the ended series of the claim or directory with that name.
 func (b *backups) remove(ctx context.Context, name string) error {
 	list, err := b.selected(ctx, []string{name})
 	if err != nil {
@@ -87,9 +89,17 @@ func (b *backups) remove(ctx context.Context, name string) error {
 			names = append(names, s.GetName())
 		}
 	}
+	first := list.GetSeries()[0]
+	// A path alone may stand for the directories of several nodes and namespaces.
+	isOther := func(s *wherryv1.BackupSeries) bool {
+		return s.GetDirectory() != first.GetDirectory() || s.GetNamespace() != first.GetNamespace()
+	}
+	if first.GetDirectory() != "" && slices.ContainsFunc(list.GetSeries(), isOther) {
+		return fmt.Errorf("several nodes or namespaces have backups of %s: write NODE:/PATH, and pass -n", name)
+	}
 	if len(names) == 0 {
-		return fmt.Errorf("claim %s exists; to remove all its backups anyway, run `wherry backup forget %s`",
-			name, list.GetSeries()[0].GetName())
+		return fmt.Errorf("%s exists; to remove all its backups anyway, run `wherry backup forget %s`",
+			hostdirs.Describe(cmp.Or(oneLine(first.GetDirectory()), name)), first.GetName())
 	}
 	return b.runTask(ctx, taskForget, names...)
 }
@@ -101,6 +111,9 @@ func (b *backups) runOnSelected(ctx context.Context, task wherryv1.BackupTask, a
 	if err != nil {
 		return err
 	}
+	if task != taskClose { // a backup follows that
+		defer b.warnOfOmitted(list.GetOmittedPaths())
+	}
 	var names []string
 	var withState bool
 	for _, s := range list.GetSeries() {
@@ -111,7 +124,7 @@ func (b *backups) runOnSelected(ctx context.Context, task wherryv1.BackupTask, a
 		}
 	}
 	if len(names) == 0 && !withState {
-		return errors.New("the claims were deleted, or are not backed up: " +
+		return errors.New("the claims or directories were deleted, or are not backed up: " +
 			"`wherry backup list` shows their state")
 	}
 	// The state has a namespace's objects. If it followed only a minute later, it might have the update that the user is about to make.
@@ -125,7 +138,7 @@ func (b *backups) runOnSelected(ctx context.Context, task wherryv1.BackupTask, a
 	return errors.Join(err, b.runTask(ctx, task, stateSeries))
 }
 
-// taskApplies reports whether a task is to run on a series of a claim that args have selected.
+// taskApplies reports whether a task is to run on a series that args have selected.
 func taskApplies(task wherryv1.BackupTask, s *wherryv1.BackupSeries, args []string) bool {
 	switch {
 	case slices.Contains(args, s.GetName()):

@@ -2,23 +2,16 @@ package cli
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/grpc"
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/cli-runtime/pkg/genericclioptions"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
-	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/rest"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 )
@@ -50,7 +43,9 @@ func (*fakeCatalog) ListBackups(
 			Name: "broken", Namespace: "mail", Claim: "spool", Current: true,
 			Problems: []string{"it has failed"},
 		},
-	}}, nil
+		{Name: "dir_2", Namespace: "wiki", Directory: "n1:/srv/wiki", Current: true},
+		{Name: "dir_1", Namespace: "wiki", Directory: "n2:/srv/wiki"},
+	}, OmittedPaths: []*wherryv1.OmittedPath{{Namespace: "mail", Path: "/srv/mail"}, {Namespace: "other", Path: "/srv/other"}}}, nil
 }
 
 func (c *fakeCatalog) RunBackups(
@@ -111,7 +106,7 @@ func TestBackupTasks(t *testing.T) {
 	}{
 		{
 			name: "everything, and the state although a claim fails", action: now(false),
-			requests: "backup data_2 fresh_1 broken; backup cluster", failure: "broken: no space",
+			requests: "backup data_2 fresh_1 broken dir_2; backup cluster", failure: "broken: no space",
 		},
 		{name: "a namespace, with its objects", namespace: "shop", action: now(false), requests: "backup data_2 fresh_1; backup cluster"},
 		{name: "an empty namespace", namespace: "other", action: now(false), failure: "has no claim with"},
@@ -132,6 +127,11 @@ func TestBackupTasks(t *testing.T) {
 			name: "forget an existing claim", action: forget("fresh"),
 			failure: "`wherry backup forget fresh_1`",
 		},
+		{name: "a directory of any namespace", action: now(false, "/srv/wiki/"), requests: "backup dir_2"},
+		{name: "an omitted directory", action: now(false, "/srv/mail"), failure: "--backup PATH"},
+		{name: "forget a path of two nodes", action: forget("/srv/wiki"), failure: "several nodes"},
+		{name: "forget a former directory", action: forget("n2:/srv/wiki"), requests: "forget dir_1"},
+		{name: "forget an existing directory", action: forget("n1:/srv/wiki"), failure: "directory n1:/srv/wiki exists"},
 		{name: "forget a series by its name", action: forget("data_2"), requests: "forget data_2"},
 		{name: "forget a claim of another namespace", action: forget("spool"), failure: "has no claim spool"},
 	} {
@@ -147,39 +147,31 @@ func TestBackupTasks(t *testing.T) {
 }
 
 func TestBackupList(t *testing.T) {
-	const projectLabel = "compose.wherry.dev/project"
-	const record = `{"project": "mail", "mounts": [{"service": "imap", "node": "n1", "hostPath": "/srv/mail"}]}`
-	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "mail", Labels: map[string]string{projectLabel: "mail"}}}
-	answers := map[string]any{
-		"/api/v1/namespaces/mail": namespace,
-		"/api/v1/namespaces/mail/configmaps": &corev1.ConfigMapList{Items: []corev1.ConfigMap{
-			{ObjectMeta: metav1.ObjectMeta{Namespace: "mail"}, Data: map[string]string{"record.json": record}},
-		}},
-	}
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(answers[r.URL.Path])
-	}))
-	defer server.Close()
 	for _, c := range []struct {
 		name, namespace string
 		args            []string
 		want            []string
 	}{
 		{name: "series", namespace: "mail", want: []string{
-			"NAMESPACE CLAIM GENERATIONS BACKUP DRILL STATUS",
+			"NAMESPACE DATA GENERATIONS BACKUP DRILL STATUS",
 			"mail data 1 never never ended; stays until `wherry backup forget`",
 			"mail spool 0 never never needs attention",
 			"",
 			"Repository: n1:/mnt",
 			"Warning: it has failed",
-			"Warning: /srv/mail on node n1, which service imap of project mail writes, is not backed up; to turn it into a claim, " +
-				"run in the project's directory on that node: `wherry compose -p mail up -d --copy /srv/mail`",
+			"Warning: /srv/mail, to which namespace mail writes, is not backed up",
+			"To back up a directory, " + addDirectory + ".",
+		}},
+		{name: "directories", namespace: "wiki", want: []string{
+			"NAMESPACE DATA GENERATIONS BACKUP DRILL STATUS",
+			"wiki n1:/srv/wiki 0 never never no schedule",
+			"wiki n2:/srv/wiki 0 never never ended; stays until `wherry backup forget`",
+			"",
+			"Repository: n1:/mnt",
 		}},
 	} {
 		var out strings.Builder
 		b := backupsIn(c.namespace, &fakeCatalog{}, &out)
-		b.kube = kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL})
 		if err := b.printList(t.Context(), c.args); err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}
@@ -198,6 +190,26 @@ func TestBackupListLeavesClaimsToHistory(t *testing.T) {
 	err := backupsIn("shop", &fakeCatalog{}, &out).printList(t.Context(), []string{"data"})
 	if want := "`wherry -n shop history pvc/data`"; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("backup list data: %v, want an error with %s", err, want)
+	}
+}
+
+func TestBackupNowNamesOmittedPaths(t *testing.T) {
+	for _, c := range []struct {
+		name, namespace string
+		args            []string
+		want            int
+	}{
+		{"everything", "", nil, 2},
+		{"a namespace", "mail", nil, 1},
+		{"a namespace without series", "other", nil, 1},
+		{"a claim beside a path", "mail", []string{"spool"}, 1},
+		{"a claim of another namespace", "", []string{"data"}, 0},
+	} {
+		var out strings.Builder
+		_ = backupsIn(c.namespace, &fakeCatalog{}, &out).backUp(t.Context(), c.args, false) // also after a failure
+		if got := strings.Count(out.String(), "is not backed up"); got != c.want {
+			t.Errorf("%s: got %d warnings, want %d:\n%s", c.name, got, c.want, &out)
+		}
 	}
 }
 

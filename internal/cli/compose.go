@@ -37,7 +37,8 @@ func composeCommand(s *session) *cobra.Command {
 		Use:   "compose",
 		Short: "Run applications from Docker Compose files",
 		Long: "Run applications from unmodified Docker Compose files, with the commands and flags of `docker compose`. " +
-			"A project is a namespace, and runs on one node. Its named volumes are claims, so `wherry backup` backs them up.\n\n" +
+			"A project is a namespace, and runs on one node. `wherry backup` backs up its volumes, its own files, " +
+			"and the directories below it to which services write.\n\n" +
 			"As with Docker, the flags that select the project come before the command. The namespace has the project's name; " +
 			"-n names another, which may exist already. These commands need the administrator's kubeconfig.",
 		Example:               "  wherry compose up -d\n  wherry compose -f photos.yaml logs -f server",
@@ -115,6 +116,7 @@ func (c *composeCommands) withName(
 	})
 }
 
+func noArguments([]string) []string        { return nil }
 func allArguments(args []string) []string  { return args }
 func firstArgument(args []string) []string { return args[:1] }
 
@@ -148,8 +150,11 @@ func (c *composeCommands) open(name string, do func(*deploy.Project) error) erro
 			return (&imageCommands{session: c.session, nodes: nodes}).importFrom(ctx, images, archive, "the image")
 		},
 		ImportFiles: c.importFiles,
-		DeletedClaims: func(ctx context.Context, namespace string) ([]string, error) {
-			return c.claimsWithHistory(ctx, wherryv1.NewHistoryClient(conn), namespace)
+		SavedData: func(ctx context.Context, namespace string) ([]string, error) {
+			return c.dataWithHistory(ctx, wherryv1.NewHistoryClient(conn), namespace)
+		},
+		HasBackups: func(ctx context.Context) (bool, error) {
+			return hasBackups(ctx, wherryv1.NewBackupsClient(conn))
 		},
 		Host:     deploy.ThisHost(),
 		Engine:   docker.Find(),

@@ -109,7 +109,7 @@ func (c *composeCommands) convert() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		o, err := t.options(c, file, services)
+		o, err := t.options(file, services)
 		if err != nil {
 			return err
 		}

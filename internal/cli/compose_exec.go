@@ -163,7 +163,7 @@ func (c *composeCommands) runOnce() *cobra.Command {
 			}
 		}
 		file.Services[s.Name] = s
-		if o.UpOptions, err = t.options(c, file, nil); err != nil {
+		if o.UpOptions, err = t.options(file, nil); err != nil {
 			return err
 		}
 		streams := c.streamOptions(f)

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -46,7 +45,7 @@ func (t *translationFlags) addPull() {
 }
 
 // options returns the flags' values for some services of a file, to which it applies --scale.
-func (t *translationFlags) options(c *composeCommands, file *project.Project, services []string) (deploy.UpOptions, error) {
+func (t *translationFlags) options(file *project.Project, services []string) (deploy.UpOptions, error) {
 	o := t.UpOptions
 	o.Services = services
 	if t.cmd.Flags().Changed("without-docker-socket") {
@@ -84,14 +83,17 @@ func (t *translationFlags) options(c *composeCommands, file *project.Project, se
 		s.SetScale(int(n))
 		file.Services[name] = s
 	}
-	var copyErr, envErr error
-	o.Copy, copyErr = absolutePaths(o.Copy)
-	o.Origin = deploy.Origin{Directory: file.WorkingDir, Files: file.ComposeFiles, Profiles: c.files.Profiles}
-	o.Origin.EnvFiles, envErr = absolutePaths(c.files.EnvFiles)
-	if o.Pull != "" {
-		return o, errors.Join(copyErr, envErr, checkChoice("pull", o.Pull, "always", "missing", "never", "policy"))
+	for _, paths := range []*[]string{&o.Copy, &o.Backup, &o.NoBackup} {
+		var err error
+		if *paths, err = absolutePaths(*paths); err != nil {
+			return o, err
+		}
 	}
-	return o, errors.Join(copyErr, envErr)
+	o.Origin = deploy.Origin{Directory: file.WorkingDir, Files: file.ComposeFiles}
+	if o.Pull != "" {
+		return o, checkChoice("pull", o.Pull, "always", "missing", "never", "policy")
+	}
+	return o, nil
 }
 
 func absolutePaths(paths []string) ([]string, error) {
@@ -140,7 +142,7 @@ func (c *composeCommands) up() *cobra.Command {
 			"Unchanged services keep their pods. If the command is killed, repeat it.",
 		Example: "  wherry compose up -d\n" +
 			"  sudo wherry compose up -d --import --skip traefik\n" +
-			"  sudo wherry compose up -d --copy ./data\n" +
+			"  sudo wherry compose up -d --backup /srv/photos --no-backup ./cache\n" +
 			"  wherry compose up -d --replicated",
 		Annotations: map[string]string{ownsTerminal: "true"},
 	}
@@ -149,7 +151,10 @@ func (c *composeCommands) up() *cobra.Command {
 	t.add(cmd)
 	t.addStart()
 	f := cmd.Flags()
-	f.StringArrayVar(&t.Copy, "copy", nil, "turn the bind mounts at or below this path into claims, which are backed up")
+	f.StringArrayVar(&t.Copy, "copy", nil, "turn the bind mounts at or below this path into claims")
+	f.StringArrayVar(&t.Backup, "backup", nil,
+		"back up this bind-mounted directory, like the writable ones below the project's directory; up records this")
+	f.StringArrayVar(&t.NoBackup, "no-backup", nil, "do not back up this bind mount; up records this")
 	f.BoolVar(&t.NoBuild, "no-build", false, "build no image, even if it is missing")
 	f.BoolVar(&t.ForceRecreate, "force-recreate", false, "replace the pods even if nothing has changed")
 	f.BoolVar(&t.RecreateDeps, "always-recreate-deps", false, "replace the pods of the named services' dependencies")
@@ -169,7 +174,7 @@ func (c *composeCommands) up() *cobra.Command {
 	addLogFormat(cmd, &a.LogOptions, &a.noColor)
 	cmd.MarkFlagsMutuallyExclusive("build", "no-build")
 	cmd.MarkFlagsMutuallyExclusive("no-start", "wait")
-	for _, changing := range []string{"force-recreate", "always-recreate-deps", "copy", "scale"} {
+	for _, changing := range []string{"force-recreate", "always-recreate-deps", "copy", "scale", "backup", "no-backup"} {
 		cmd.MarkFlagsMutuallyExclusive("no-recreate", changing)
 	}
 	for _, attached := range []string{"attach", "abort-on-container-exit", "abort-on-container-failure", "exit-code-from"} {
@@ -177,7 +182,7 @@ func (c *composeCommands) up() *cobra.Command {
 		cmd.MarkFlagsMutuallyExclusive("wait", attached)
 	}
 	cmd.RunE = c.withFile(allArguments, func(ctx context.Context, p *deploy.Project, file *project.Project, services []string) error {
-		o, err := t.options(c, file, services)
+		o, err := t.options(file, services)
 		if err != nil {
 			return err
 		}

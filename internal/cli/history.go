@@ -16,14 +16,14 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
-	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
-	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 const aboutHistory = "A restore point is a moment of an application: backups, snapshots, and data that were deleted or replaced. " +
-	"`wherry restore --to POINT` returns to it. `-o wide` shows each copy."
+	"`wherry restore --to POINT` returns to it. `-o wide` shows each copy.\n\n" + aboutDirectories
+
+const aboutDirectories = "A DIRECTORY of a node is /PATH or NODE:/PATH; on that node, ./PATH works too."
 
 const (
 	claimKind     = "PersistentVolumeClaim"
@@ -34,10 +34,12 @@ const (
 
 func historyCommand(s *session) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:               "history [KIND/NAME|DIRECTORY]",
-		Short:             "List the restore points of a namespace, a workload or a claim",
-		Long:              "List the restore points of a namespace, a workload or a claim, the newest first.\n\n" + aboutHistory,
-		Example:           "  wherry history -n gitea\n  wherry history statefulset/db\n  wherry history pvc/photos -o wide",
+		Use:   "history [KIND/NAME|DIRECTORY]",
+		Short: "List the restore points of a namespace, a workload, a claim or a directory",
+		Long: "List the restore points of a namespace, a workload, a claim or a directory, the newest first.\n\n" +
+			aboutHistory,
+		Example: "  wherry history -n gitea\n  wherry history statefulset/db\n" +
+			"  wherry history pvc/photos -o wide\n  wherry history ./data",
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
@@ -51,44 +53,17 @@ func historyCommand(s *session) *cobra.Command {
 	})
 }
 
-func (c *composeCommands) history() *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "history [KIND/NAME|DIRECTORY]",
-		Short: "List the project's restore points",
-		Long:  "List the restore points of the project, the newest first.\n\n" + aboutHistory,
-		Args:  cobra.MaximumNArgs(1),
-	}
-	output := historyOutputFlag(cmd)
-	cmd.RunE = c.inNamespace(func(ctx context.Context, conn *grpc.ClientConn, namespace string, args []string) error {
-		return c.printHistory(ctx, wherryv1.NewHistoryClient(conn), namespace, args, *output)
-	})
-	return cmd
-}
-
-// inNamespace is run for a command that needs only a connection and the project's namespace.
-func (c *composeCommands) inNamespace(
-	f func(ctx context.Context, conn *grpc.ClientConn, namespace string, args []string) error,
-) func(*cobra.Command, []string) error {
-	noServices := func([]string) []string { return nil }
-	return c.withName(noServices, func(ctx context.Context, p *deploy.Project, _ *project.Project, args []string) error {
-		conn, err := c.connect(c.address)
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		return f(ctx, conn, p.Namespace, args)
-	})
-}
-
-// claimsWithHistory returns the names of a namespace's claims that have restore points.
-func (c *console) claimsWithHistory(ctx context.Context, client wherryv1.HistoryClient, namespace string) (names []string, err error) {
+// dataWithHistory returns the names of a namespace's claims and directories that have data in restore points.
+func (c *console) dataWithHistory(ctx context.Context, client wherryv1.HistoryClient, namespace string) (names []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	request := &wherryv1.ListRestorePointsRequest{Namespace: namespace, AwaitNodes: true}
 	list, err := client.ListRestorePoints(ctx, request, grpc.MaxCallRecvMsgSize(maxHistory))
 	for _, p := range list.GetPoints() {
 		for _, data := range p.GetCopies() {
-			names = append(names, data.GetClaim())
+			if data.GetClaim() != "" || data.GetSizeBytes() > 0 {
+				names = append(names, cmp.Or(data.GetClaim(), data.GetDirectory()))
+			}
 		}
 	}
 	for _, place := range list.GetUnavailablePlaces() {
@@ -139,7 +114,7 @@ func parseSubject(args []string) (*wherryv1.HistorySubject, error) {
 			return &wherryv1.HistorySubject{Kind: names[0], Name: name}, nil
 		}
 	}
-	return nil, fmt.Errorf("%q is neither a claim nor a workload: write pvc/NAME, deployment/NAME, statefulset/NAME or the like", args[0])
+	return nil, fmt.Errorf("%q is no claim, workload or directory: write pvc/NAME, deployment/NAME, ./PATH or the like", args[0])
 }
 
 func (c *console) printHistory(ctx context.Context, client wherryv1.HistoryClient, namespace string, args []string, output string) error {
@@ -174,6 +149,7 @@ func (c *console) printHistory(ctx context.Context, client wherryv1.HistoryClien
 	for _, place := range list.GetUnavailablePlaces() {
 		fmt.Fprintln(c.ErrOut, "Warning:", oneLine(place.GetMessage()))
 	}
+	c.warnOfOmitted(list.GetOmittedPaths())
 	return err
 }
 
@@ -185,7 +161,7 @@ func printPoints(w io.Writer, list []*wherryv1.RestorePoint) {
 }
 
 func printCopies(w io.Writer, list []*wherryv1.RestorePoint) {
-	printRow(w, "POINT", "CLAIM", "COPY", "TIME", "SIZE", "REASON", "WHERE", "IMAGES")
+	printRow(w, "POINT", "DATA", "COPY", "TIME", "SIZE", "REASON", "WHERE", "IMAGES")
 	for _, p := range list {
 		for _, c := range p.GetCopies() {
 			name := c.GetSource()

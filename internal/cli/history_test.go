@@ -1,23 +1,30 @@
 package cli
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/types/known/timestamppb"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func TestParseSubject(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(dir)
 	for arg, want := range map[string]string{
 		"photos":               "PersistentVolumeClaim photos",
 		"pvc/photos":           "PersistentVolumeClaim photos",
 		"sts/db":               "StatefulSet db",
 		"deployments.apps/web": "Deployment web",
+		"./data/":              "Directory " + dir + "/data",
+		"/srv//data":           "Directory /srv/data",
+		"n1:/srv/data":         "Directory n1:/srv/data",
 		"service/web":          " ",
 	} {
 		subject, err := parseSubject([]string{arg})
@@ -60,4 +67,22 @@ func TestPrintPoints(t *testing.T) {
 			t.Errorf("(-want +got):\n%s", diff)
 		}
 	})
+}
+
+func (fakeRestores) ListRestorePoints(context.Context, *wherryv1.ListRestorePointsRequest) (*wherryv1.ListRestorePointsResponse, error) {
+	data := &wherryv1.DataCopy{Data: &wherryv1.DataCopy_Directory{Directory: "n1:/srv/shop"}}
+	return &wherryv1.ListRestorePointsResponse{
+		Points:       []*wherryv1.RestorePoint{{Copies: []*wherryv1.DataCopy{data}}},
+		OmittedPaths: []*wherryv1.OmittedPath{{Namespace: "shop", Path: "/srv/media"}},
+	}, nil
+}
+
+func TestHistoryNamesDirectoriesAndOmittedPaths(t *testing.T) {
+	for _, output := range []string{"", "wide"} {
+		var out strings.Builder
+		c := newConsole(genericiooptions.IOStreams{Out: &out, ErrOut: &out})
+		wantError(t, c.printHistory(t.Context(), fakeRestores{}.serve(t), "shop", nil, output), "")
+		wantPrinted(t, &out, "n1:/srv/shop")
+		wantPrinted(t, &out, "/srv/media, to which namespace shop writes, is not backed up")
+	}
 }

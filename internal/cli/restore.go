@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,15 +17,16 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
 
 const aboutRestore = "Without --to, the command brings back what is missing, in its newest state: a deleted namespace, deleted " +
-	"objects, and claims that were deleted or have lost their data. It replaces nothing.\n\n" +
-	"With --to, it stops the pods, and returns the claims, the workloads' templates and their configuration to that point. " +
-	"What it replaces becomes a restore point, so `--to before-restore` undoes it for seven days.\n\n" +
+	"objects, claims that were deleted or have lost their data, and missing or empty directories. It replaces nothing.\n\n" +
+	"With --to, it stops the pods, and returns the claims, the directories, the workloads' templates and their configuration " +
+	"to that point. What it replaces becomes a restore point, so `--to before-restore` undoes it for seven days.\n\n" +
 	"The command shows its plan and asks. The restore continues if the command is interrupted, and the same command follows it " +
-	"again. It needs the rights of a cluster administrator."
+	"again. It needs the rights of a cluster administrator.\n\n" + aboutDirectories
 
 // restoreTimeout is how long the command follows its restore.
 const restoreTimeout = 7 * 24 * time.Hour
@@ -37,6 +40,8 @@ type restoring struct {
 
 	to, as, node                  string
 	dataOnly, dryRun, yes, cancel bool
+	// hasFiles means that the command has brought back the files of a Compose project, which may be all that was missing.
+	hasFiles bool
 }
 
 func (r *restoring) addFlags(cmd *cobra.Command) {
@@ -44,7 +49,8 @@ func (r *restoring) addFlags(cmd *cobra.Command) {
 	f.StringVar(&r.to, "to", "", `a point of "wherry history"; last-backup, before-update or before-restore; a VolumeSnapshot; a volume; `+
 		`or a time, such as 2030-01-02, "2030-01-02 15:04" or 36h (ago)`)
 	f.StringVar(&r.as, "as", "", "give the data to this claim or directory instead, which is created if it is missing")
-	f.StringVar(&r.node, "node", "", "node for new volumes; default: a node that suits the pods, if possible the former node")
+	f.StringVar(&r.node, "node", "",
+		"node for new volumes, and for the directories of a removed node; default: the former node, or one that suits the pods")
 	f.BoolVar(&r.dataOnly, "data-only", false, "leave the objects as they are")
 	f.BoolVar(&r.dryRun, "dry-run", false, "only show the plan")
 	f.BoolVarP(&r.yes, "yes", "y", false, "do not ask")
@@ -57,12 +63,13 @@ func (r *restoring) addFlags(cmd *cobra.Command) {
 func restoreCommand(s *session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore [KIND/NAME|DIRECTORY]",
-		Short: "Return a namespace, a workload or a claim to a restore point",
-		Long:  "Return a namespace, a workload or a claim to a restore point.\n\n" + aboutRestore,
+		Short: "Return a namespace, a workload, a claim or a directory to a restore point",
+		Long:  "Return a namespace, a workload, a claim or a directory to a restore point.\n\n" + aboutRestore,
 		Example: "  # Bring back a deleted namespace, or a deleted claim\n  wherry restore -n gitea\n  wherry restore pvc/photos\n\n" +
 			"  # Return to last night, or undo an update together with its data\n  wherry restore -n gitea --to last-backup\n" +
 			"  wherry restore statefulset/db --to before-update\n\n" +
-			"  # Look at old data beside the present data\n  wherry restore pvc/photos --to 2030-01-02 --as old-photos",
+			"  # Look at old data beside the present data\n  wherry restore pvc/photos --to 2030-01-02 --as old-photos\n" +
+			"  wherry restore n1:/srv/photos --to 2030-01-02 --as /srv/old-photos",
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
@@ -73,27 +80,10 @@ func restoreCommand(s *session) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return r.runOn(ctx, conn, namespace, args)
+		r.client = wherryv1.NewHistoryClient(conn)
+		r.ask = r.asker()
+		return plainRefusal(r.run(ctx, namespace, args))
 	})
-}
-
-func (c *composeCommands) restore() *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "restore [KIND/NAME|DIRECTORY]",
-		Short: "Return the project to a restore point",
-		Long:  "Return the project to a restore point.\n\n" + aboutRestore,
-		Args:  cobra.MaximumNArgs(1),
-	}
-	r := &restoring{console: c.console}
-	r.addFlags(cmd)
-	cmd.RunE = c.inNamespace(r.runOn)
-	return cmd
-}
-
-func (r *restoring) runOn(ctx context.Context, conn *grpc.ClientConn, namespace string, args []string) error {
-	r.client = wherryv1.NewHistoryClient(conn)
-	r.ask = r.asker()
-	return plainRefusal(r.run(ctx, namespace, args))
 }
 
 func (r *restoring) run(ctx context.Context, namespace string, args []string) error {
@@ -105,10 +95,15 @@ func (r *restoring) run(ctx context.Context, namespace string, args []string) er
 		return r.end(ctx, request)
 	}
 	plan, err := r.plan(ctx, request)
+	if r.hasFiles && lacksNothing(err) {
+		fmt.Fprintln(r.ErrOut, "In the cluster:", oneLine(err.Error()))
+		return nil
+	}
 	if choices := choicesIn(err); len(choices) > 0 {
 		if request.Moment, err = r.choose(ctx, r.commandLine(namespace, args), err.Error(), choices); err != nil {
 			return err
 		}
+		r.to = request.GetPoint()
 		plan, err = r.plan(ctx, request)
 	}
 	if err != nil {
@@ -142,6 +137,9 @@ func (r *restoring) request(namespace string, args []string, now time.Time) (*wh
 		if request.TargetPath, _, err = parseDirectory(r.as); err != nil {
 			return nil, err
 		}
+		if !path.IsAbs(request.GetTargetPath()) {
+			return nil, fmt.Errorf("--as %s: a directory returns on its node, so write /PATH or ./PATH", r.as)
+		}
 	default:
 		return nil, errors.New("--as is only for a claim or a directory: name it as pvc/NAME or by its path")
 	}
@@ -173,7 +171,7 @@ func (r *restoring) commandLine(namespace string, args []string) string {
 	if r.yes {
 		words = append(words, "--yes")
 	}
-	return strings.Join(words, " ")
+	return translate.ShellLine(words...)
 }
 
 func (r *restoring) plan(ctx context.Context, request *wherryv1.RestoreApplicationRequest) (plan *wherryv1.RestorePlan, err error) {
@@ -199,6 +197,11 @@ func choicesIn(err error) (choices []apierr.Violation) {
 		}
 	}
 	return choices
+}
+
+// lacksNothing reports whether an error says that a restore without a point has nothing to do.
+func lacksNothing(err error) bool {
+	return slices.ContainsFunc(apierr.Violations(err), func(v apierr.Violation) bool { return v.Type == "NOTHING_MISSING" })
 }
 
 // choose returns the point that the user chooses. Without a terminal or a valid answer, its error has the command for each point.

@@ -21,8 +21,14 @@ type fakeRestores struct {
 	calls chan string
 }
 
+func (f fakeRestores) serve(t *testing.T) wherryv1.HistoryClient {
+	return wherryv1.NewHistoryClient(testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterHistoryServer(s, f) }))
+}
+
 func (f fakeRestores) RestoreApplication(r *wherryv1.RestoreApplicationRequest, out wherryv1.History_RestoreApplicationServer) error {
 	switch {
+	case r.GetNamespace() == "complete":
+		return apierr.FailedPrecondition(errors.New("nothing is missing"), apierr.Violation{Type: "NOTHING_MISSING"})
 	case r.GetMoment() == nil:
 		return apierr.FailedPrecondition(errors.New("it was deleted twice"),
 			apierr.Violation{Type: "CHOICE", Subject: "points/empty", Description: "1h old"},
@@ -44,6 +50,17 @@ func (f fakeRestores) RestoreApplication(r *wherryv1.RestoreApplicationRequest, 
 		return err
 	}
 	return apierr.Unavailable("lost")
+}
+
+func (f fakeRestores) wantCalls(t *testing.T, want string) {
+	t.Helper()
+	var calls []string
+	for len(f.calls) > 0 {
+		calls = append(calls, <-f.calls)
+	}
+	if got := strings.Join(calls, " "); got != want {
+		t.Errorf("got the calls %q, want %q", got, want)
+	}
 }
 
 func TestRestoreDialogue(t *testing.T) {
@@ -72,20 +89,54 @@ func TestRestoreDialogue(t *testing.T) {
 			server := fakeRestores{calls: make(chan string, 10)}
 			r := tt.flags
 			r.console = newConsole(genericiooptions.IOStreams{Out: &out, ErrOut: &out})
-			r.client = wherryv1.NewHistoryClient(testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterHistoryServer(s, server) }))
+			r.client = server.serve(t)
 			if tt.answer != "" {
 				r.ask = func(context.Context, string) (string, error) { return tt.answer, nil }
 			}
 			wantError(t, r.run(t.Context(), "shop", []string{"pvc/data"}), tt.err)
 			wantPrinted(t, &out, tt.printed)
-			var calls []string
-			for len(server.calls) > 0 {
-				calls = append(calls, <-server.calls)
-			}
-			if got := strings.Join(calls, " "); got != tt.calls {
-				t.Errorf("got the calls %q, want %q", got, tt.calls)
-			}
+			server.wantCalls(t, tt.calls)
 		})
+	}
+}
+
+func TestRestoreWithFiles(t *testing.T) {
+	for _, tt := range []struct {
+		name, namespace string
+		flags           restoring
+		needed          bool
+		calls, err      string
+	}{
+		{name: "only files are missing", namespace: "complete", needed: true, calls: "files"},
+		{name: "nothing is missing", namespace: "complete", calls: "files", err: "nothing is missing"},
+		{name: "files hide no doubt about the data", needed: true, calls: "files", err: "name the point"},
+		{name: "the point's files", flags: restoring{to: "running"}, calls: "plan:running follow files"},
+		{name: "only data", flags: restoring{to: "running", dataOnly: true}, calls: "plan:running follow"},
+		{name: "a dry run", flags: restoring{to: "first", dryRun: true}, calls: "plan:first"},
+		{name: "a failure", flags: restoring{to: "damaged", yes: true}, calls: "plan:damaged", err: "damaged"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			server := fakeRestores{calls: make(chan string, 10)}
+			r := tt.flags
+			r.console = newConsole(genericiooptions.NewTestIOStreamsDiscard())
+			r.client = server.serve(t)
+			wantError(t, r.runWithFiles(t.Context(), tt.namespace, nil, func() (bool, error) {
+				server.calls <- "files"
+				return tt.needed, nil
+			}), tt.err)
+			server.wantCalls(t, tt.calls)
+		})
+	}
+}
+
+func TestRestoreDirectoryElsewhere(t *testing.T) {
+	args := []string{"n1:/srv/a"}
+	if got, err := (&restoring{as: "/srv/b/"}).request("shop", args, time.Time{}); err != nil || got.GetTargetPath() != "/srv/b" {
+		t.Errorf("--as /srv/b/: got %v, %v; want that path", got, err)
+	}
+	for _, as := range []string{"old", "n2:/srv/b"} {
+		_, err := (&restoring{as: as}).request("shop", args, time.Time{})
+		wantError(t, err, "write /PATH or ./PATH")
 	}
 }
 

@@ -203,6 +203,10 @@ func statusError(err error, namespace string) error {
 	for _, p := range ambiguity.Choices[:min(len(ambiguity.Choices), restoreplan.MaxChoices)] {
 		choices = append(choices, apierr.Violation{Type: "CHOICE", Subject: "points/" + p.ID(), Description: summarize(p)})
 	}
+	if _, complete := errors.AsType[restoreplan.NothingMissingError](err); complete {
+		choices = append(choices,
+			apierr.Violation{Type: "NOTHING_MISSING", Subject: "namespaces/" + namespace, Description: "nothing is missing"})
+	}
 	return apierr.FailedPrecondition(errors.New(ambiguity.Why), choices...)
 }
 

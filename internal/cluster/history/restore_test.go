@@ -121,8 +121,9 @@ func TestRestore(t *testing.T) {
 	})
 	runWithBackup(t, "the error has the choices", func(b *bed, _ *request) {
 		_, err := b.call(requestFor(""))
-		if got := apierr.Violations(err); len(got) != 1 || got[0].Type != "CHOICE" || got[0].Subject != "points/00000001" {
-			b.Errorf("got %v with the violations %v, want the choice of the backup", err, got)
+		got := apierr.Violations(err)
+		if len(got) != 2 || got[0].Type != "CHOICE" || got[0].Subject != "points/00000001" || got[1].Type != "NOTHING_MISSING" {
+			b.Errorf("got %v with the violations %v, want the choice of the backup, and that nothing is missing", err, got)
 		}
 	})
 	runWithBackup(t, "only for administrators", func(b *bed, r *request) {

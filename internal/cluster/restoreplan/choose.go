@@ -269,6 +269,12 @@ func lacksVolume(err error) bool {
 	return errors.Is(err, claims.ErrNoVolume) || errors.Is(err, claims.ErrForeignVolume) || apierrors.IsNotFound(err)
 }
 
+// NothingMissingError is the Ambiguity of a request without a moment that has nothing to bring back.
+type NothingMissingError struct{ *points.Ambiguity }
+
+// Unwrap returns the Ambiguity.
+func (e NothingMissingError) Unwrap() error { return e.Ambiguity }
+
 // errNothingToDo returns the error for a request that would change nothing.
 func errNothingToDo(p *planner) error {
 	if names := p.unrestored(); p.hasMoment() && p.forNamespace() && len(names) > 0 {
@@ -281,7 +287,7 @@ func errNothingToDo(p *planner) error {
 	}
 	if choices := p.History.Candidates(); len(choices) > 0 {
 		why := append(p.plan.Warnings, "nothing is missing that could return, and a restore replaces data only for a point that you name")
-		return &points.Ambiguity{Why: strings.Join(why, "; "), Choices: choices}
+		return NothingMissingError{&points.Ambiguity{Why: strings.Join(why, "; "), Choices: choices}}
 	}
 	unsigned, err := deletedPoints(p, func(d *transfers.Deleted) bool {
 		namespace, claim := d.Claim()

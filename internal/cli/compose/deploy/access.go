@@ -12,6 +12,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
@@ -188,7 +189,7 @@ func (p *plan) writerAbove(path string) string {
 	}
 	var writers []string
 	for _, m := range all {
-		isParent := m.HostPath != path && withinOnNode(path, m.HostPath)
+		isParent := m.HostPath != path && beneath.Within(path, m.HostPath)
 		if isParent && !m.ReadOnly && m.HostPath != "/" {
 			writers = append(writers, m.Service)
 		}

@@ -126,16 +126,16 @@ func TestOnlyRecordsOfComposeNamespacesCount(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	w.put("{apiVersion: v1, kind: Namespace, metadata: {name: tenant}}")
-	w.forgeRecord("tenant", `{"project": "shop", "mounts": [{"service": "a\nError: b", "hostPath": "/srv/shop"}]}`)
-	if got, err := Unprotected(t.Context(), w.Kube, ""); err != nil || len(got) > 0 {
-		t.Errorf("a forged record gives the warnings %q, %v", got, err)
+	w.forgeRecord("tenant", `{"project": "shop"}`)
+	if got, err := records(t.Context(), w.Kube, ""); err != nil || len(got) > 0 {
+		t.Errorf("a forged record gives the records %v, %v", got, err)
 	}
 	w.up(database("data:/data"), UpOptions{})
 
 	w.Named = true
 	w.Namespace = "tenant"
 	w.up("services: {web: {image: app}}", UpOptions{})
-	if got, err := Unprotected(t.Context(), w.Kube, ""); err != nil || len(got) != 1 || strings.Contains(got[0], "\n") {
-		t.Errorf("a named namespace gives the warnings %q, %v; want one line", got, err)
+	if got, err := records(t.Context(), w.Kube, "tenant"); err != nil || len(got) != 1 {
+		t.Errorf("a named namespace gives the records %v, %v; want one", got, err)
 	}
 }

@@ -37,7 +37,7 @@ func (p *plan) check(ctx context.Context, also Refusals) error {
 		p.refusals.add("%v", f)
 	}
 	complete := len(p.refusals) == 0
-	p.refusals = append(p.refusals, also...)
+	p.refusals = slices.Concat(p.refusals, p.backups.refusals, also)
 	if err := p.arrange(); err != nil {
 		return err
 	}

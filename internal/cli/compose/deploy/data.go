@@ -18,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // All stands for all volumes in UpOptions.Import and UpOptions.Empty.
@@ -126,7 +127,7 @@ func (p *plan) planData(ctx context.Context) error {
 	}
 	p.checkReaders()
 	p.warnOfUnusedClaims()
-	return errors.Join(p.checkUnrecorded(ctx), p.checkRoom(ctx), ctx.Err())
+	return errors.Join(p.checkUnrecorded(ctx), p.backups.checkLost(ctx), p.checkRoom(ctx), ctx.Err())
 }
 
 // checkClaim checks a claim that exists.
@@ -303,7 +304,7 @@ func (p *plan) checkMount(m mount) {
 	onOtherHost := m.HostPath != "" && !p.local
 	bindsLocalPath := m.HostPath != "" && p.local && !m.ByOptions
 	switch {
-	case m.ReadOnly || isSystemPath(m.HostPath):
+	case m.ReadOnly || !hostdirs.MayHaveData(m.HostPath):
 	case moved && choice != startEmpty && p.leavesData(old, m):
 		p.refusals.add("service %s had %s in %s, and would leave these data behind: if %s has what it needs, pass --empty=%[1]s",
 			m.Service, m.Target, old.source(), m.source())
@@ -314,7 +315,7 @@ func (p *plan) checkMount(m mount) {
 		p.warnings = append(p.warnings, fmt.Sprintf("%s, which had data of service %s, is gone, so the service gets an empty directory",
 			m.HostPath, m.Service))
 	}
-	if !isNew && !m.ReadOnly && !isSystemPath(m.HostPath) {
+	if !isNew && !m.ReadOnly && hostdirs.MayHaveData(m.HostPath) {
 		p.checkOrphans(m)
 	}
 }
@@ -335,7 +336,8 @@ func (p *plan) leavesData(old, m mount) bool {
 		return true
 	}
 	movedByUser := isMissing(old.HostPath) && hasFiles(m.HostPath)
-	return !isEmpty(old.HostPath) && !movedByUser
+	sameDirectory := resolve(old.HostPath) == resolve(m.HostPath)
+	return !isEmpty(old.HostPath) && !movedByUser && !sameDirectory
 }
 
 // checkOrphans refuses a new service beside an orphan with the same data, as after the service has been renamed.

@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -122,16 +121,10 @@ func TestCopy(t *testing.T) {
 	dir := w.write("it's/rows", "1")
 	const file = `services: {db: {image: app, volumes: ["./it's:/a", ./b:/b:ro, /dev/shm:/c]}, web: {image: app, volumes: ["./it's:/a"]}}`
 	w.up(file, UpOptions{})
-	command := fmt.Sprintf("`wherry compose -p shop -f %s/compose.yaml up -d --copy '%[1]s/it'\\''s'`", w.dir)
-	w.printed(command)
-	if got, err := Unprotected(t.Context(), w.Kube, ""); err != nil || len(got) != 1 || !strings.HasSuffix(got[0], command) {
-		t.Errorf("got %q, %v; want one warning with %s", got, err, command)
-	}
+	w.backsUp("./it's", "./it's")
 	w.refused(w.tryUp(file, UpOptions{Copy: []string{dir}, Services: []string{"db"}}), "service web also uses the data")
 	w.inSequence(w.up(file, UpOptions{Copy: []string{dir}}), "patch jobs", "import it", "create jobs")
-	if got, err := Unprotected(t.Context(), w.Kube, ""); err != nil || len(got) > 0 {
-		t.Errorf("after the copy: %q, %v", got, err)
-	}
+	w.backsUp()
 	if log := w.up(file, UpOptions{}); len(log) > 0 || strings.Contains(w.output.String(), "has changed") {
 		t.Errorf("the next up has written %q, and printed\n%s", log, &w.output)
 	}
@@ -175,8 +168,8 @@ func TestKilledUpCanBeRepeated(t *testing.T) {
 			if imports != (file == shop) {
 				t.Errorf("killed after %d writes: the imports are wrong in %q", writes, log)
 			}
-			if pods, secrets := w.paths("pods/"), w.paths("secrets/"); len(pods) != 3 || len(secrets) != 2 {
-				t.Errorf("killed after %d writes: got %q and %q, want 3 pods and 2 Secrets", writes, pods, secrets)
+			if pods, secrets := w.paths("pods/"), w.paths("secrets/"); len(pods) != 3 || len(secrets) != 3 {
+				t.Errorf("killed after %d writes: got %q and %q, want 3 pods and 3 Secrets", writes, pods, secrets)
 			}
 			if log := w.up(file, o); len(log) > 0 {
 				t.Errorf("killed after %d writes: a third up has written %q", writes, log)

@@ -38,8 +38,10 @@ type Config struct {
 	// ImportFiles fills a claim on a node from a local directory or file. A new claim appears only with all its data. The
 	// former data of an existing claim go to the trash.
 	ImportFiles func(ctx context.Context, claim *corev1.PersistentVolumeClaim, node, path string) error
-	// DeletedClaims returns the names of a namespace's claims that have data in the trash or in a backup.
-	DeletedClaims func(ctx context.Context, namespace string) ([]string, error)
+	// SavedData returns the names of a namespace's claims, and its directories as NODE:PATH, that have data in a restore point.
+	SavedData func(ctx context.Context, namespace string) ([]string, error)
+	// HasBackups reports whether backups are configured.
+	HasBackups func(ctx context.Context) (bool, error)
 
 	// Host identifies the computer that runs the command.
 	Host   HostID

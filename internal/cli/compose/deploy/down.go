@@ -38,7 +38,7 @@ func (o DownOptions) discards(m mount) bool {
 	return m.Disposable && declared && o.removes(m.Service)
 }
 
-// Down removes services with their objects. The namespace, the record and the claims stay.
+// Down removes services with their objects. The namespace, the record, the saved files and the claims stay.
 func (p *Project) Down(ctx context.Context, o DownOptions) error {
 	s, err := p.store.read(ctx)
 	if err != nil {

@@ -18,7 +18,7 @@ func TestDownKeepsDataAndForeignObjects(t *testing.T) {
 	for _, resource := range []string{"pods", "jobs", "deployments", "networkpolicies"} {
 		w.has(resource)
 	}
-	w.has("secrets", "mine")
+	w.has("secrets", "mine", filesSecret)
 	w.has("services", "theirs")
 	w.has(claimsResource, "data")
 	if log := strings.Join(w.up(shop, UpOptions{}), "\n"); strings.Contains(log, claimsResource) {
@@ -35,8 +35,8 @@ func TestDownKeepsWhatRemainingServicesNeed(t *testing.T) {
 	w.has("services", "db", "migrate")
 	w.has("networkpolicies", "network-default")
 	w.has(claimsResource, "data")
-	if secrets := w.paths("secrets/shop/"); len(secrets) != 1 || !strings.Contains(secrets[0], "db-env") {
-		t.Errorf("got the Secrets %q, want that of db", secrets)
+	if secrets := w.paths("secrets/shop/"); len(secrets) != 2 || !strings.Contains(secrets[0], "db-env") {
+		t.Errorf("got the Secrets %q, want that of db, and the files", secrets)
 	}
 }
 

@@ -75,9 +75,27 @@ func measure(root string) (int64, error) {
 	return bytes, err
 }
 
+// maxWalk limits the entries that every Up reads below a path.
+const maxWalk = 10000
+
+// estimate returns the bytes in the first entries below a path, and reports whether it has seen all entries.
+func estimate(root string, limit int) (bytes int64, complete bool) {
+	seen := 0
+	err := walk(root, func(_ string, info fs.FileInfo) error {
+		seen++
+		if seen > limit {
+			return fs.SkipAll
+		}
+		if info.Mode().IsRegular() {
+			bytes += info.Size()
+		}
+		return nil
+	})
+	return bytes, err == nil && seen <= limit
+}
+
 // changedSince reports whether one of the first files below a path is known to be newer than t.
 func changedSince(root string, t time.Time) bool {
-	const limit = 10000
 	seen := 0
 	errNewer := errors.New("newer")
 	return errors.Is(walk(root, func(_ string, info fs.FileInfo) error {
@@ -85,7 +103,7 @@ func changedSince(root string, t time.Time) bool {
 		switch {
 		case info.ModTime().After(t):
 			return errNewer
-		case seen >= limit:
+		case seen >= maxWalk:
 			return fs.SkipAll
 		default:
 			return nil

@@ -43,7 +43,7 @@ func TestLoginGoesOnlyWhereItIsNeeded(t *testing.T) {
 	w.must(w.project().Pull(t.Context(), w.load(file), PullOptions{}))
 	w.up(file, UpOptions{})
 	w.printed("registry.test/private needs your Docker login")
-	w.has("secrets", loginsSecret)
+	w.has("secrets", filesSecret, loginsSecret)
 	for _, path := range w.paths("pods/") {
 		if got := w.pod(path).Spec.ImagePullSecrets; (len(got) > 0) != strings.Contains(path, "secret") {
 			t.Errorf("%s has the pull secrets %v", path, got)
@@ -57,5 +57,5 @@ func TestLoginGoesOnlyWhereItIsNeeded(t *testing.T) {
 		}
 	}
 	w.must(w.project().Down(t.Context(), DownOptions{}))
-	w.has("secrets")
+	w.has("secrets", filesSecret)
 }

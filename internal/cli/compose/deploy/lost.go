@@ -8,15 +8,17 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
 // rebuildRecord stands in for a record that was deleted. The claims say which bind mounts were copied, and the workloads
-// where the services have their data.
+// where the services have their data, and which directories are backed up. Only --no-backup is forgotten.
 func (p *Project) rebuildRecord(s *state) {
 	r := &s.record
 	r.Choices = map[string]translate.Choice{}
+	r.Backups = map[string]coverage{}
 	for _, claim := range s.claims {
 		if choice, copied := translate.ChoiceOf(claim); copied && p.scope.owns(claim) {
 			r.Choices[choice.Path] = choice
@@ -31,6 +33,9 @@ func (p *Project) rebuildRecord(s *state) {
 			r.Node = preferred
 			r.Replicated = true
 			r.Architecture = w.template.Spec.NodeSelector[corev1.LabelArchStable]
+		}
+		for _, dir := range podspec.DirectoriesOf(w.template.Annotations, &w.template.Spec) {
+			r.Backups[dir] = addedByFlag
 		}
 		for _, service := range w.Services {
 			r.Mounts = append(r.Mounts, mountsOf(&w.template.Spec, service, node)...)
@@ -91,7 +96,7 @@ func (p *plan) checkDeleted(ctx context.Context, fresh []translate.Claim) error 
 	if p.stored != nil {
 		return nil
 	}
-	deleted, err := p.DeletedClaims(ctx, p.Namespace)
+	deleted, err := p.SavedData(ctx, p.Namespace)
 	if err != nil {
 		return fmt.Errorf("look for the data of deleted claims: %w; --empty starts without them", err)
 	}

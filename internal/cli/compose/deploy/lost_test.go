@@ -47,7 +47,7 @@ func TestWorkloadsKnowTheirDataWithoutRecord(t *testing.T) {
 func TestDeletedNamespaceStartsNoEmptyVolume(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
-	w.DeletedClaims = func(context.Context, string) ([]string, error) { return []string{"data"}, nil }
+	w.SavedData = func(context.Context, string) ([]string, error) { return []string{"data"}, nil }
 	for _, o := range []UpOptions{{}, {Import: []string{All}}} {
 		w.refused(w.tryUp(database("data:/d"), o), "`wherry -n shop restore`", "--empty")
 	}

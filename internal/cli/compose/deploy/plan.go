@@ -47,6 +47,10 @@ type plan struct {
 	images map[string]translate.Image
 	logins *logins
 
+	backups *backupPlan
+	// files replaces the saved files of the project, unless it is nil.
+	files savedFiles
+
 	// result has the selected services, and full all services.
 	result, full *translate.Result
 	// existing has the selected workloads that NoRecreate leaves as they are. They are not in result.
@@ -94,6 +98,7 @@ func (p *Project) newPlan(ctx context.Context, file *project.Project, o UpOption
 	}
 	pl.logins = p.loginsOf(s)
 	pl.translate(false)
+	pl.backups = planBackups(pl)
 	if len(pl.full.SharedNamespaces) > 0 {
 		pl.domain, err = p.ClusterDomain(ctx)
 	}
@@ -112,6 +117,9 @@ func (p *plan) translate(draft bool) {
 	opts.Images = p.images
 	opts.Draft = draft
 	opts.Choices = p.record.Choices
+	if p.backups != nil { // the first translation only finds the mounts
+		opts.BackedUp = p.backups.included()
+	}
 	for _, name := range slices.Sorted(maps.Keys(p.claims)) {
 		opts.Claims = append(opts.Claims, *p.claims[name])
 	}
@@ -137,6 +145,9 @@ func (p *plan) arrange() error {
 	p.support = nil
 	p.wanted = nil
 	typed := slices.Concat(p.result.Networks, p.loginSupport())
+	if p.files != nil {
+		typed = append(typed, p.files.secret(p.scope))
+	}
 	for _, t := range p.result.Workloads {
 		if p.runsOneOff(t) {
 			typed = append(typed, oneOffSupport(t)...)

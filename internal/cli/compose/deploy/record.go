@@ -5,8 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"path"
-	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -15,6 +13,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // The ConfigMap with the record, and its key.
@@ -32,9 +31,8 @@ type record struct {
 	Architecture string `json:"architecture,omitempty"`
 	// Named means that Compose did not create the namespace.
 	Named bool `json:"named,omitempty"`
-	// Last is the origin of the last `up`, and OnNode that of the last `up` on the project's node.
-	Last   Origin `json:"last,omitzero"`
-	OnNode Origin `json:"onNode,omitzero"`
+	// Last is the origin of the last `up`.
+	Last Origin `json:"last,omitzero"`
 
 	Skip                []string                    `json:"skip,omitempty"`
 	WithoutDockerSocket bool                        `json:"withoutDockerSocket,omitempty"`
@@ -44,6 +42,8 @@ type record struct {
 	Granted []string `json:"granted,omitempty"`
 	// Mounts says where the services have their data. It outlives `down`.
 	Mounts []mount `json:"mounts,omitempty"`
+	// Backups says which paths of the node are backed up.
+	Backups map[string]coverage `json:"backups,omitempty"`
 	// Filling lists the claims whose import has begun, and that no pod has used. They may be older than their source.
 	Filling []string `json:"filling,omitempty"`
 	// Uploaded has the times at which claims were filled from bind mounts, and Pulled the times at which images with a
@@ -52,12 +52,10 @@ type record struct {
 	Pulled   map[string]time.Time `json:"pulled,omitempty"`
 }
 
-// Origin has the flags that select a project's files.
+// Origin says where a project's files are.
 type Origin struct {
 	Directory string   `json:"directory,omitempty"`
 	Files     []string `json:"files,omitempty"`
-	EnvFiles  []string `json:"envFiles,omitempty"`
-	Profiles  []string `json:"profiles,omitempty"`
 }
 
 // mount is a service's mount of a claim or of a path on a node.
@@ -81,7 +79,7 @@ type mount struct {
 
 // writesDataToNode reports whether the service can keep data in a path of the node.
 func (m mount) writesDataToNode() bool {
-	return m.HostPath != "" && !m.ReadOnly && !isSystemPath(m.HostPath)
+	return m.HostPath != "" && !m.ReadOnly && hostdirs.MayHaveData(m.HostPath)
 }
 
 // source names the place of the data.
@@ -160,78 +158,4 @@ func (p *plan) annotateNamespace(ctx context.Context) error {
 	options := metav1.PatchOptions{FieldManager: fieldManager}
 	_, err := p.Kube.CoreV1().Namespaces().Patch(ctx, p.Namespace, types.MergePatchType, patch, options)
 	return err
-}
-
-// Unprotected returns a warning for each writable bind mount of the projects in a namespace, or in all namespaces.
-func Unprotected(ctx context.Context, kube kubernetes.Interface, namespace string) ([]string, error) {
-	all, err := records(ctx, kube, namespace)
-	var warnings []string
-	for _, r := range all {
-		warnings = append(warnings, r.unprotected()...)
-	}
-	return warnings, err
-}
-
-// systemPaths have no data of applications.
-var systemPaths = strings.Fields("/dev /proc /sys /run /var/run /lib/modules /etc/localtime /etc/timezone /etc/machine-id")
-
-func isSystemPath(name string) bool {
-	if withinOnNode(name, "/run/media") { // where desktops mount disks
-		return false
-	}
-	return slices.ContainsFunc(systemPaths, func(dir string) bool { return withinOnNode(name, dir) })
-}
-
-// withinOnNode reports whether a clean path of a node is dir or lies below it. project.Within would apply the client's rules, and
-// Windows ignores case, and puts no name such as "aux" or "a:b" below a directory.
-func withinOnNode(name, dir string) bool {
-	isBelow := dir != "" && strings.HasPrefix(name, strings.TrimSuffix(dir, "/")+"/")
-	return name == dir || isBelow
-}
-
-func (r located) unprotected() []string {
-	var warnings, seen []string
-	for _, m := range r.Mounts {
-		if !m.writesDataToNode() || slices.Contains(seen, m.source()) {
-			continue
-		}
-		seen = append(seen, m.source())
-		text := fmt.Sprintf("%s, which service %s of project %s writes, is not backed up", m.source(), m.Service, r.Project)
-		step := "run"
-		flags := []string{"--copy", m.HostPath}
-		if m.ByOptions {
-			step = "remove the volume's driver_opts, and run"
-			flags = []string{"--import"}
-		}
-		if r.OnNode.Directory == "" {
-			step += " in the project's directory"
-		}
-		if m.HostPath != "/" {
-			text += fmt.Sprintf("; to turn it into a claim, %s on that node: `%s`", step, r.upCommand(flags))
-		}
-		warnings = append(warnings, oneLine(text))
-	}
-	return warnings
-}
-
-// upCommand returns the command line of an `up` of the project, with more flags.
-func (r located) upCommand(flags []string) string {
-	words := []string{"wherry", "compose", "-p", r.Project}
-	flag := func(name string, values ...string) {
-		for _, value := range values {
-			words = append(words, name, value)
-		}
-	}
-	if r.namespace != translate.Namespace(r.Project) || r.Named {
-		flag("-n", r.namespace)
-	}
-	o := r.OnNode
-	impliedByFile := len(o.Files) > 0 && path.Dir(o.Files[0]) == o.Directory
-	if o.Directory != "" && !impliedByFile {
-		flag("--project-directory", o.Directory)
-	}
-	flag("-f", r.OnNode.Files...)
-	flag("--env-file", r.OnNode.EnvFiles...)
-	flag("--profile", r.Last.Profiles...)
-	return translate.ShellLine(slices.Concat(words, []string{"up", "-d"}, flags)...)
 }

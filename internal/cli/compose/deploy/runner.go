@@ -100,7 +100,8 @@ func (r *runner) prune(ctx context.Context, s *state, wanted []*object, staying 
 		isWanted := slices.ContainsFunc(wanted, func(other *object) bool { return keyOf(other) == k })
 		// An object with an owner is left to that owner's controller.
 		isSupport := !isWorkload(o) && r.scope.owns(o) && len(o.GetOwnerReferences()) == 0
-		if isSupport && !isWanted && !staying.need(o) {
+		staysWithData := k.kind == secretKind && k.name == filesSecret
+		if isSupport && !isWanted && !staysWithData && !staying.need(o) {
 			g.Go(func() error { return r.delete(ctx, o) })
 		}
 	}

@@ -37,6 +37,8 @@ type UpOptions struct {
 
 	// Copy lists the absolute paths whose bind mounts move into the cluster.
 	Copy []string
+	// Backup and NoBackup list the absolute paths of bind mounts to add to the backups, and to drop. They are recorded.
+	Backup, NoBackup []string
 	// Sizes has the sizes of new claims by name, and DefaultSize, unless it is zero, the size of the others.
 	Sizes       map[string]resource.Quantity
 	DefaultSize resource.Quantity
@@ -87,14 +89,26 @@ func (p *Project) Up(ctx context.Context, file *project.Project, o UpOptions) ([
 	if err != nil {
 		return nil, err
 	}
+	var unsaved []string
+	if !o.NoRecreate { // otherwise the services stay those of the former files
+		pl.files, unsaved = collectFiles(file)
+	}
 	if err := pl.complete(ctx); err != nil {
 		return nil, err
 	}
+	for _, text := range unsaved {
+		p.out.warn("%s", text)
+	}
 	if o.DryRun {
 		pl.reportChanges()
+		pl.backups.report(ctx)
 		return nil, nil
 	}
-	return append(pl.selected(), serviceNames(pl.existing)...), pl.carryOut(ctx)
+	if err := pl.carryOut(ctx); err != nil {
+		return nil, err
+	}
+	pl.backups.report(ctx)
+	return append(pl.selected(), serviceNames(pl.existing)...), nil
 }
 
 func (p *plan) selected() []string {
@@ -192,9 +206,6 @@ func (p *plan) carryOut(ctx context.Context) error {
 	if err := p.pruneSupport(ctx); err != nil {
 		return err
 	}
-	for _, text := range (located{p.record, p.Namespace}).unprotected() {
-		p.out.warn("%s", text)
-	}
 	return p.warnOfHostPorts(ctx)
 }
 
@@ -279,9 +290,7 @@ func (p *plan) recordResult() {
 	r.Skip = p.options.Skip
 	r.WithoutDockerSocket = *p.options.WithoutDockerSocket
 	r.Last = p.options.Origin
-	if p.local {
-		r.OnNode = p.options.Origin
-	}
+	r.Backups = p.backups.paths
 }
 
 // write creates or updates an object. A Job is only created.

@@ -45,7 +45,7 @@ func (o Options) inputsOf(p *types.Project) (files []string, home string, err er
 	home = p.WorkingDir
 	environ := types.NewMapping(o.Environ)
 	named := len(o.Files) > 0 || environ[consts.ComposeFilePath] != ""
-	defaultEnv := len(o.EnvFiles) == 0 && environ["COMPOSE_ENV_FILES"] == ""
+	defaultEnv := len(o.namedEnvFiles()) == 0
 	if defaultEnv {
 		in.add(filepath.Join(p.WorkingDir, ".env"))
 	}

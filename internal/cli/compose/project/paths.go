@@ -71,6 +71,17 @@ func inspect(p *types.Project, unresolved func() (*types.Project, error)) (map[s
 			paths[source] = path
 		}
 	}
+	for _, file := range secretFiles(p) {
+		file = filepath.Clean(file)
+		path := describe(file, true)
+		path.Relative = paths[file].Relative
+		paths[file] = path
+	}
+	return paths, nil
+}
+
+// secretFiles returns the files of secrets and configs, sorted.
+func secretFiles(p *types.Project) []string {
 	var files []string
 	for _, s := range p.Secrets {
 		files = append(files, s.File)
@@ -78,15 +89,8 @@ func inspect(p *types.Project, unresolved func() (*types.Project, error)) (map[s
 	for _, c := range p.Configs {
 		files = append(files, c.File)
 	}
-	for _, file := range files {
-		if file != "" {
-			file = filepath.Clean(file)
-			path := describe(file, true)
-			path.Relative = paths[file].Relative
-			paths[file] = path
-		}
-	}
-	return paths, nil
+	slices.Sort(files)
+	return slices.DeleteFunc(files, func(file string) bool { return file == "" })
 }
 
 // mountID identifies a mount. hook is 0 for the service's own container.

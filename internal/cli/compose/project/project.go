@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -44,6 +46,9 @@ type Project struct {
 	// Inputs has the files that the project, not the user, has made the loader read: .env, and the files of include, extends
 	// and label_file.
 	Inputs []string
+	// Loaded has all files that the project consists of: first the Compose files, where "-" is the standard input, then the files
+	// with variables, Inputs, and the files of secrets and configs. A file may appear twice.
+	Loaded []string
 	// Home is the directory that the user has chosen. It is WorkingDir, unless COMPOSE_FILE in .env has moved that.
 	Home string
 	// Warnings has the loader's warnings, for example about unset variables.
@@ -103,8 +108,31 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 		Paths:       paths,
 		EnvFiles:    envFiles,
 		Inputs:      read,
+		Loaded:      o.loadedFiles(loaded, read, envFiles),
 		Home:        home,
 	}, nil
+}
+
+func (o Options) loadedFiles(p *types.Project, inputs []string, envFiles map[string][]string) []string {
+	others := slices.Concat(o.namedEnvFiles(), inputs)
+	for _, service := range slices.Sorted(maps.Keys(envFiles)) {
+		others = append(others, envFiles[service]...)
+	}
+	all := slices.Clone(p.ComposeFiles)
+	for _, file := range append(others, secretFiles(p)...) {
+		if absolute, err := filepath.Abs(file); err == nil && describe(absolute, false).Kind == RegularFile { // some are optional
+			all = append(all, absolute)
+		}
+	}
+	return all
+}
+
+// namedEnvFiles returns the files that the user has named in place of .env.
+func (o Options) namedEnvFiles() []string {
+	if list := types.NewMapping(o.Environ)["COMPOSE_ENV_FILES"]; len(o.EnvFiles) == 0 && list != "" {
+		return strings.Split(list, ",")
+	}
+	return o.EnvFiles
 }
 
 func envFilesOf(p *types.Project) map[string][]string {
@@ -155,10 +183,7 @@ func (o Options) withStoredInput() (_ Options, cleanup func(), err error) {
 }
 
 func (o Options) load(ctx context.Context, more ...cli.ProjectOptionsFn) (*types.Project, error) {
-	envFiles := o.EnvFiles
-	if list := types.NewMapping(o.Environ)["COMPOSE_ENV_FILES"]; len(envFiles) == 0 && list != "" {
-		envFiles = strings.Split(list, ",")
-	}
+	envFiles := o.namedEnvFiles()
 	// The .env of the current directory may select the files. The .env beside these files is read after it.
 	options, err := cli.NewProjectOptions(o.Files, append(more,
 		cli.WithWorkingDirectory(o.Directory), cli.WithEnv(o.Environ),

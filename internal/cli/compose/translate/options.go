@@ -41,6 +41,8 @@ type Options struct {
 	WithoutDockerSocket bool
 	// Copy lists absolute paths. The bind mounts at or below them move into the cluster (--copy).
 	Copy []string
+	// BackedUp lists directories of the node. The pods that write to them name them for backups.
+	BackedUp []string
 	// Sizes has the sizes of new claims, by the name of the claim or of the file's volume (--size).
 	Sizes map[string]resource.Quantity
 }
@@ -77,7 +79,7 @@ type Place string
 
 // The places.
 const (
-	// OnNode is a hostPath volume, which is not backed up.
+	// OnNode is a hostPath volume.
 	OnNode Place = "node"
 	// InSecret is a read-only copy, which each `up` sends.
 	InSecret Place = "secret"

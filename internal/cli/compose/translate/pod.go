@@ -189,6 +189,7 @@ func (p *pod) annotate() {
 	}
 	set(podspec.StartAfter, healthy)
 	set(podspec.CopyImageFiles, copies)
+	set(podspec.BackupDirectories, p.backedUpVolumes())
 	set(ImagesAnnotation, p.imageIDs)
 	if len(p.options) == 0 {
 		return
@@ -201,6 +202,15 @@ func (p *pod) annotate() {
 	if err != nil {
 		p.about(p.members[0].Name).refuse("{devices,ulimits,stop_signal}", err.Error(), "")
 	}
+}
+
+func (p *pod) backedUpVolumes() (volumes []string) {
+	for _, v := range p.spec.Volumes {
+		if v.HostPath != nil && slices.Contains(p.opts.BackedUp, v.HostPath.Path) && podspec.MountsWritable(p.spec, v.Name) {
+			volumes = append(volumes, v.Name)
+		}
+	}
+	return volumes
 }
 
 // restartPolicy returns a service's policy. A Job's limit of restarts is of no use: reboots count, so they would end a server.

@@ -123,7 +123,7 @@ type Mount struct {
 	File bool
 	// Place is OnNode, InSecret or InClaim.
 	Place Place
-	// HostPath is set for OnNode. A writable one is not backed up.
+	// HostPath is set for OnNode.
 	HostPath string
 	// Claim and SubPath are set for InClaim.
 	Claim, SubPath string
