@@ -25,6 +25,7 @@ type restorePoints struct {
 	// Listed is false if the cluster has not answered.
 	Listed  bool
 	Rows    [][]string
+	Away    []*wherryv1.UnavailablePlace
 	Omitted []*wherryv1.OmittedPath
 	Restore *remedy.Remedy
 }
@@ -36,11 +37,9 @@ func namespacePage(ctx context.Context, v *view, r *http.Request) any {
 		return nil
 	}
 	v.noteError(err)
-	for _, place := range resp.GetUnavailablePlaces() {
-		v.note(place.GetMessage())
-	}
 	page := restorePoints{
 		Listed:  err == nil,
+		Away:    resp.GetUnavailablePlaces(),
 		Omitted: resp.GetOmittedPaths(),
 		Restore: remedy.Wherry(request.GetNamespace(), "restore --to POINT"),
 	}
