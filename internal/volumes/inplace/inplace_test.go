@@ -33,7 +33,8 @@ func newBed(t *testing.T) *bed {
 	b.Directories = &Directories{RecordDir: t.TempDir(), KeepFor: 2 * time.Hour}
 	b.write(b.path, "old")
 	b.write(b.outside, "secret")
-	t.Cleanup(func() { b.holds(b.outside, "file=secret") })
+	b.write(b.outside+"/"+incoming, "secret") // as if it were a workspace
+	t.Cleanup(func() { b.holds(b.outside, "file=secret incoming/file=secret") })
 	return b
 }
 
