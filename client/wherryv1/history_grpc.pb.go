@@ -39,7 +39,7 @@ type HistoryClient interface {
 	// is stored: it continues if the call ends. The status OK means that it is complete.
 	//
 	// If the caller must choose a point, the error is FAILED_PRECONDITION, with a violation of
-	// the type CHOICE and the subject points/ID for each candidate.
+	// the type CHOICE and the subject points/ID for each candidate, and NOTHING_MISSING if that is why.
 	RestoreApplication(ctx context.Context, in *RestoreApplicationRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[RestoreApplicationResponse], error)
 	// CancelRestore ends the unfinished and failed restores of a namespace, a workload or a
 	// claim. Their pods start with the data that the claims have then.
@@ -108,7 +108,7 @@ type HistoryServer interface {
 	// is stored: it continues if the call ends. The status OK means that it is complete.
 	//
 	// If the caller must choose a point, the error is FAILED_PRECONDITION, with a violation of
-	// the type CHOICE and the subject points/ID for each candidate.
+	// the type CHOICE and the subject points/ID for each candidate, and NOTHING_MISSING if that is why.
 	RestoreApplication(*RestoreApplicationRequest, grpc.ServerStreamingServer[RestoreApplicationResponse]) error
 	// CancelRestore ends the unfinished and failed restores of a namespace, a workload or a
 	// claim. Their pods start with the data that the claims have then.

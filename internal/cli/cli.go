@@ -137,7 +137,7 @@ func rootCommand(c *console, version string, streams genericiooptions.IOStreams,
 
 // isOwn reports whether name is one of Wherry's own commands.
 func isOwn(name string) bool {
-	const names = "compose status why ui alerts report cluster user doctor backup history volume ingress net image testbed"
+	const names = "compose status why ui alerts report cluster user doctor backup history restore volume ingress net image testbed"
 	return slices.Contains(strings.Fields(names), name)
 }
 

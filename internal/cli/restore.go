@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 const aboutRestore = "Without --to, the command brings back what is missing, in its newest state: a deleted namespace, deleted " +
@@ -263,6 +264,12 @@ func (r *restoring) end(ctx context.Context, request *wherryv1.RestoreApplicatio
 	}
 	r.printList("Restored", resp.GetRestoredClaims())
 	r.printList("Not restored", resp.GetUnrestoredClaims())
+	for _, name := range resp.GetUnrestoredClaims() {
+		if d, isDirectory := hostdirs.Parse(name); isDirectory {
+			r.warnAll([]string{oneLine("if node " + d.Node + " was out of reach, it may have restored " + d.Path + " all the same: " +
+				"`wherry history` then has the former files")})
+		}
+	}
 	if !r.dryRun {
 		fmt.Fprintln(r.Out, "The restore is cancelled.")
 	}

@@ -47,12 +47,13 @@ func requireFilled(t *testing.T, values ...any) {
 
 func TestJobAndResultsArriveCompletely(t *testing.T) {
 	object := &corev1.PersistentVolume{Spec: corev1.PersistentVolumeSpec{ClaimRef: &corev1.ObjectReference{Name: "data"}}}
+	directory := &Directory{Namespace: "n", Path: "/p", Mount: "/", Bytes: 1, ID: "i", Stamp: "s", Former: "f", Foreign: true}
 	j := Job{
 		Kind:     Restore,
 		Location: restic.Location{Address: "n2:/backups", Login: "A=\xff"},
 		Memory:   1 << 30,
 		MaxPause: time.Second,
-		Volumes:  []Volume{{Object: object, Repository: "r", Password: "p", KeyID: "k", Snapshot: "s"}},
+		Volumes:  []Volume{{Object: object, Repository: "r", Password: "p", KeyID: "k", Snapshot: "s", Group: 1}, {Directory: directory}},
 		Marker:   "marker",
 		Exists:   true,
 	}
@@ -66,17 +67,20 @@ func TestJobAndResultsArriveCompletely(t *testing.T) {
 		Inconsistent: "inconsistent",
 		Age:          time.Minute,
 		Used:         3,
+		Mount:        "/",
 	}
-	requireFilled(t, j, j.Location, j.Volumes[0], result, result.Snapshot)
+	both := j.Volumes[0]
+	both.Directory = directory
+	requireFilled(t, j, j.Location, both, *directory, result, result.Snapshot)
 	node := answering{answer: func(r *internalv1.RunBackupJobRequest) *internalv1.RunBackupJobResponse {
 		got, err := FromRequest(r)
 		if diff := cmp.Diff(j, got); diff != "" || err != nil {
 			t.Errorf("the node's job: %v (-want +got):\n%s", err, diff)
 		}
-		return Response([]Result{result})
+		return Response([]Result{result, {}})
 	}}
 	got, err := Run(t.Context(), node, "id", j)
-	if diff := cmp.Diff([]Result{result}, got); diff != "" || err != nil {
+	if diff := cmp.Diff([]Result{result, {}}, got); diff != "" || err != nil {
 		t.Errorf("the results: %v (-want +got):\n%s", err, diff)
 	}
 }

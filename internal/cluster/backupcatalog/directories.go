@@ -161,12 +161,8 @@ func (e *Entry) LocalPods() []*corev1.Pod {
 	return filter.Slice(e.Pods, func(pod *corev1.Pod) bool { return pod.Spec.NodeName == e.Node })
 }
 
-// maxOmitted limits the result of Omitted.
-const maxOmitted = 500
-
-// Omitted returns the paths of nodes to which pods and workloads write, and which none of them names for backups. An empty namespace
-// stands for all.
-func Omitted(s *store.Snapshot, namespace string) []*wherryv1.OmittedPath {
+// Written returns the paths of nodes to which pods and workloads write. An empty namespace stands for all.
+func Written(s *store.Snapshot, namespace string) map[HostPath]bool {
 	written := map[HostPath]bool{}
 	for _, resource := range append([]string{"pods"}, workloadResources...) {
 		for r := range s.Scan(resource, namespace, api.Key{}) {
@@ -177,6 +173,16 @@ func Omitted(s *store.Snapshot, namespace string) []*wherryv1.OmittedPath {
 			}
 		}
 	}
+	return written
+}
+
+// maxOmitted limits the result of Omitted.
+const maxOmitted = 500
+
+// Omitted returns the paths of nodes to which pods and workloads write, and which none of them names for backups. An empty namespace
+// stands for all.
+func Omitted(s *store.Snapshot, namespace string) []*wherryv1.OmittedPath {
+	written := Written(s, namespace)
 	if len(written) == 0 {
 		return nil
 	}

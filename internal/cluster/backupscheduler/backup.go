@@ -42,7 +42,7 @@ func (v view) backupVolumes(ctx context.Context, groups ...[]*backupcatalog.Entr
 	for i, group := range ready {
 		for k, r := range job.Together(results[:len(group)], len(groups[i])) {
 			age := min(max(r.Age, 0), took) // a node cannot date its backup outside the job
-			g := v.describeData(group[k])
+			g := describeData(v, group[k])
 			g.Time = v.now.Add(took - age)
 			g.Occasion = groups[i][0].Occasion(v.now)
 			errs = append(errs, v.finishBackup(ctx, group[k], r, g, failure(node, r)))
@@ -53,7 +53,7 @@ func (v view) backupVolumes(ctx context.Context, groups ...[]*backupcatalog.Entr
 }
 
 // describeData returns what a generation says about the present data of a series.
-func (v view) describeData(e *backupcatalog.Entry) backupcatalog.Generation {
+func describeData(v view, e *backupcatalog.Entry) backupcatalog.Generation {
 	if e.Directory != nil {
 		return backupcatalog.Generation{Images: hostdirs.ImagesOfPods(e.Directory.Path, e.LocalPods())}
 	}

@@ -17,6 +17,7 @@ import (
 
 // CheckRestore returns why a restore would be refused now, or nil. The user must be a cluster administrator. Like a list, it never
 // opens the repository, and waits for no node that is away. A question for the point is no refusal, since the command asks it.
+// With context.DeadlineExceeded, the answer is unknown.
 func (s *Server) CheckRestore(ctx context.Context, user api.User, request restoreplan.Request) error {
 	snap, err := s.Store.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {
@@ -43,6 +44,9 @@ func (s *Server) CheckRestore(ctx context.Context, user api.User, request restor
 	plan, err := restoreplan.Make(ctx, from, request)
 	if _, mustChoose := errors.AsType[*points.Ambiguity](err); mustChoose {
 		return nil
+	}
+	if err != nil && slices.ContainsFunc(silent, s.inventory.isSpared) { // the restore would wait longer for that node
+		return errors.Join(err, context.DeadlineExceeded)
 	}
 	if err != nil {
 		return err

@@ -22,7 +22,7 @@ func TestCheckRestore(t *testing.T) {
 		{"a bare pod", points.LastBackup, all(saved, inUse(false)), "has no controller", 0},
 		{"another restore", points.LastBackup, all(saved, func(b *bed) { b.accepts(requestFor(points.LastBackup)) }), "is running", 0},
 		{"the repository is away", points.LastBackup, all(saved, func(b *bed) { b.nodes["n2"].Away = true }), "is on node n2", 0},
-		{"a node hangs", "w", func(b *bed) { b.nodes["n2"].Hangs = true }, "node n2 does not list", answerTimeout},
+		{"a node hangs", "w", func(b *bed) { b.nodes["n2"].Hangs = true }, "deadline exceeded", answerTimeout},
 	}
 	for _, tt := range tests {
 		runWithData(t, tt.name, func(b *bed) {

@@ -4,6 +4,10 @@ import (
 	"fmt"
 	"testing"
 
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/cluster/restoreplan"
@@ -32,6 +36,12 @@ uid: u, controller: %v}]}, spec: {nodeName: n1, %s}`, controlled, spec))
 	saved := all(lost, has("/srv/app", 1000, ""))
 	unmounted := all(func(b *bed) { b.backups.Mount = "/srv" }, lost)
 	gone := all(lost, removed("nodes", "n1"))
+	shared := func(b *bed) {
+		other := b.state().Lookup(keyOf("deployments.apps", "web")).(*appsv1.Deployment).DeepCopy()
+		other.ObjectMeta = metav1.ObjectMeta{Namespace: "other", Name: "web"}
+		b.create(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "other"}})
+		b.create(other)
+	}
 	last := namespaceTo(points.LastBackup)
 	alone := last
 	alone.Subject = api.Key{Resource: restoreplan.DirectoryResource, Name: "/srv/app"}
@@ -40,6 +50,7 @@ uid: u, controller: %v}]}, spec: {nodeName: n1, %s}`, controlled, spec))
 	checkPlans(t, []planCase{
 		{"with the claims", all(saved, pod(true)), last, "data=2@n1 replacing n1:/srv/app=1@n1 replacing -web-0", "writes to /mnt/media"},
 		{"alone", saved, alone, "n1:/srv/app=1@n1 replacing", "give it the nodeSelector"},
+		{"another namespace has the path", all(saved, shared), alone, "n1:/srv/app=1@n1 replacing", "namespace other writes"},
 		{"to another path", all(saved, pod(true)), beside, "n1:/srv/old=1@n1", ""},
 		{"which has files", all(lost, has("/srv/old", 1000, "")), beside, refused, "is not empty"},
 		{"nothing is missing", saved, namespaceTo(""), asks, "nothing is missing"},

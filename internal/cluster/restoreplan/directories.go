@@ -16,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -159,6 +160,19 @@ func warnOfUnpinned(p *planner, d hostdirs.Directory) {
 	}
 }
 
+// warnOfOtherNamespaces names the other namespaces that may have their data in a directory. Their running pods are an obstacle anyway.
+func warnOfOtherNamespaces(p *planner, d hostdirs.Directory) {
+	var others []string
+	for at := range backupcatalog.Written(p.State, "") {
+		if at.Namespace != p.Namespace && beneath.Within(at.Path, d.Path) {
+			others = append(others, at.Namespace)
+		}
+	}
+	for _, namespace := range slices.Sorted(slices.Values(others)) {
+		p.ops.Warn("namespace %s writes to %s too: on node %s, its files are replaced as well", namespace, d.Path, d.Node)
+	}
+}
+
 // planDirectories adds a step for each directory. They follow the claims, with which the directories of a removed node must stay.
 func planDirectories(ctx context.Context, p *planner) error {
 	needs := map[hostdirs.Directory]int64{} // by mount point
@@ -238,6 +252,7 @@ func planDirectory(ctx context.Context, p *planner, c points.Copy, target hostdi
 			c.Name(), target.Node)
 	}
 	warnOfUnpinned(p, target)
+	warnOfOtherNamespaces(p, target)
 	noteStops(p, usersOf(p, target))
 	c.Stamp = ""
 	p.plan.Steps = append(p.plan.Steps, restorerecord.Step{

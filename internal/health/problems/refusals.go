@@ -35,7 +35,7 @@ func (r *Report) CheckRestores(ctx context.Context, shown []*wherryv1.Problem, p
 				return errUnchecked
 			}
 			err := plan(ctx, request)
-			if err != nil && ctx.Err() != nil {
+			if err != nil && (ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)) {
 				return errUnchecked
 			}
 			return err

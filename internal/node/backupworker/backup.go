@@ -38,7 +38,7 @@ func (w *Worker) backup(ctx context.Context, list []*volume, maxPause time.Durat
 }
 
 // groups returns the volumes that are captured together. If the node can clone all volumes, one moment for all pauses no pod for long.
-// A hook must neither hold its locks nor fail on behalf of other groups.
+// That is not worth letting a hook hold its locks, or fail, on behalf of other groups.
 func (w *Worker) groups(ctx context.Context, list []*volume) [][]*volume {
 	var groups [][]*volume
 	for i, v := range list {

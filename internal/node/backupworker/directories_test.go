@@ -55,8 +55,12 @@ func TestDirectoryAndVolumeShowOneMoment(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := addDirectory(create(t, "a", "b"))
 			no(t, os.Chown(w.dir, 1000, 1000))
-			if r := w.run(job.Backup); r.Inconsistent != "" || !strings.HasPrefix(r.Note, name) || w.paused.Load() {
-				t.Fatalf("got %+v, paused: %v; want a consistent backup %s, and a running pod", r, w.paused.Load(), name)
+			notes := []string{name, "in two passes"}
+			for i, r := range w.try(job.Backup) {
+				if r.Error+r.Inconsistent != "" || !strings.HasPrefix(r.Note, notes[i]) || w.paused.Load() {
+					t.Fatalf("got %+v, paused: %v; want a consistent backup %s, and a running pod", r, w.paused.Load(), notes[i])
+				}
+				w.job.Volumes[i].Snapshot = r.Snapshot.ID
 			}
 			w.run(job.Restore)
 			files, err := os.ReadFile(w.dir + "/count")
