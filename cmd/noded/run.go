@@ -96,6 +96,11 @@ func run(ctx context.Context, c nodeconfig.Config) (err error) {
 	parts.Cgroups = cgroups
 	parts.Machine = stats.Machine
 	parts.Inside = inside.Dial
+	parts.Directories = &inplace.Directories{
+		RecordDir: filepath.Join(c.DataDir, "directories"),
+		Reserved:  []string{c.DataDir, c.VolumeDir, c.RunDir, c.LogDir, c.KubeletDir},
+		KeepFor:   claims.KeepDeleted,
+	}
 	n := node.New(cfg, parts)
 	end, err := c.Shutdown()
 	if err != nil {
@@ -107,13 +112,8 @@ func run(ctx context.Context, c nodeconfig.Config) (err error) {
 		}
 		log.Info("noded started", "node", c.Name, "version", version, "data-dir", c.DataDir, "kubelet-dir", c.KubeletDir)
 	}
-	n.Service.Directories = &inplace.Directories{
-		RecordDir: filepath.Join(c.DataDir, "directories"),
-		Reserved:  []string{c.DataDir, c.VolumeDir, c.RunDir, c.LogDir, c.KubeletDir},
-		KeepFor:   claims.KeepDeleted,
-	}
 	jobs := &backupworker.Worker{
-		Directories: n.Service.Directories, Pause: parts.Runtime.PauseSandbox, Fenced: n.Fenced,
+		Directories: parts.Directories, Pause: parts.Runtime.PauseSandbox, Fenced: n.Fenced,
 		Node: c.Name, Local: parts.Local, Volumes: n.Storage.Data, Pods: n.Pods, Exec: n.Service.RunHook,
 		Background: func(pid int) error { return host.MoveToBackground(c.CgroupRoot, pid) }, Log: log,
 		CacheDir: filepath.Join(c.VolumeDir, ".backup-cache"), HooksDir: filepath.Join(c.RunDir, "hooks"),

@@ -119,4 +119,9 @@ func TestOffsiteDirectory(t *testing.T) {
 	d.Sh("n1", "umount /var/srv; mkdir /var/srv/data")
 	d.Fails("not mounted at /var/srv", "wherry backup now /var/srv/data")
 	d.Fails("not mounted at /var/srv", "wherry restore --yes")
+	d.Sh("n1", "rmdir /var/srv/data")
+	d.Sh(testbed.Client, "wherry scale sts/web --replicas=1")
+	t.Log(d.Soon(testbed.Client, "", "sh", "-c", "wherry why pod/web-0 | grep -C9 'is missing'"))
+	d.Sh("n1", "test ! -e /var/srv/data; mount -o loop /var/srv.img /var/srv")
+	d.Has("web-0", "saved")
 }

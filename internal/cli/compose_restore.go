@@ -57,6 +57,7 @@ func (c *composeCommands) restore() *cobra.Command {
 		}
 		return c.withHistory(func(client wherryv1.HistoryClient) error {
 			r.client = client
+			r.project = p.Name
 			r.ask = r.asker()
 			return plainRefusal(r.runWithFiles(ctx, p.Namespace, args, restoreFiles))
 		})

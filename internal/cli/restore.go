@@ -36,6 +36,8 @@ const restoreTimeout = 7 * 24 * time.Hour
 type restoring struct {
 	*console
 	client wherryv1.HistoryClient
+	// project is the name of the Compose project, if any.
+	project string
 	// ask is nil without a terminal.
 	ask func(ctx context.Context, question string) (string, error)
 
@@ -157,6 +159,9 @@ func (r *restoring) request(namespace string, args []string, now time.Time) (*wh
 // commandLine returns the command without --to.
 func (r *restoring) commandLine(namespace string, args []string) string {
 	words := append([]string{"wherry", "-n", namespace, "restore"}, args...)
+	if r.project != "" { // only this command brings the project's files back
+		words = slices.Insert(words, 1, "compose", "-p", r.project)
+	}
 	if r.as != "" {
 		words = append(words, "--as", r.as)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/node/storage"
+	"github.com/wherry-project/wherry/internal/volumes/inplace"
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
@@ -19,11 +20,12 @@ import (
 // services and DNS.
 type clusterView struct {
 	*netsync.Syncer
-	node      string
-	cache     *assignmentCache
-	storage   *storage.Storage
-	hostsFile string // the machine's
-	log       *slog.Logger
+	node        string
+	cache       *assignmentCache
+	storage     *storage.Storage
+	hostsFile   string               // the machine's
+	directories *inplace.Directories // may be nil
+	log         *slog.Logger
 }
 
 // ConfigMap implements podworker.Cluster.
@@ -62,6 +64,11 @@ func (c clusterView) Fenced(name string) []string {
 
 // Fenced returns the directories of the node that are being restored for a namespace.
 func (n *Node) Fenced(namespace string) []string { return n.shared.Cluster.Fenced(namespace) }
+
+// IsLost implements podworker.Cluster.
+func (c clusterView) IsLost(namespace, dir string) bool {
+	return c.directories != nil && c.directories.IsLost(namespace, dir)
+}
 
 // Self implements podworker.Cluster.
 func (c clusterView) Self() *corev1.Node {

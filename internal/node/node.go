@@ -43,6 +43,7 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 	"github.com/wherry-project/wherry/internal/volumes/csi"
+	"github.com/wherry-project/wherry/internal/volumes/inplace"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 )
 
@@ -105,6 +106,8 @@ type Parts struct {
 	Proxy    netsync.Proxy
 	Policies netsync.Policies
 	Announce netsync.Announcer
+	// Directories is needed only for backups.
+	Directories *inplace.Directories
 	// ReplicaLink is needed only for replicated volumes. Without it, the node does not offer to hold replicas.
 	ReplicaLink netsync.ReplicaLink
 	// LimitMemory changes the memory limit of all pods together. Only a node with Config.Eviction needs it.

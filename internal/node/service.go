@@ -31,7 +31,7 @@ func (n *Node) newService() nodeservice.Service {
 			Changed: n.statusChanged,
 			Log:     n.log,
 		},
-		Volumes: nodeservice.Volumes{Data: n.Storage.Data, Snapshots: n.Storage.Snapshots},
+		Volumes: nodeservice.Volumes{Data: n.Storage.Data, Snapshots: n.Storage.Snapshots, Directories: n.parts.Directories},
 	}
 }
 

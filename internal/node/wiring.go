@@ -142,6 +142,7 @@ func New(cfg Config, parts Parts) *Node {
 func (n *Node) newShared() *podworker.Node {
 	workers := podworker.NewMetrics(n.parts.Metrics)
 	cluster := clusterView{Syncer: n.Net, node: n.cfg.Name, cache: n.cache, storage: n.Storage, hostsFile: n.cfg.Hosts, log: n.log}
+	cluster.directories = n.parts.Directories
 	shared := &podworker.Node{
 		Name:            n.cfg.Name,
 		Addresses:       n.cfg.Addresses,

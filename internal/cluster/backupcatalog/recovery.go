@@ -65,9 +65,9 @@ func Awaited(s *store.Snapshot, node string) bool {
 }
 
 // Restored returns the command that makes a restored state use a location, and recover the data of its
-// volumes.
+// volumes. from is the backup that has the state, which the state itself cannot list.
 func Restored(
-	s *store.Snapshot, at time.Time, locate func(former restic.Location) restic.Location,
+	s *store.Snapshot, from Generation, at time.Time, locate func(former restic.Location) restic.Location,
 ) (store.Command, error) {
 	config, _, err := record.Read[Config](s, ConfigKey)
 	if err != nil {
@@ -92,7 +92,7 @@ func Restored(
 	if err != nil {
 		return store.Command{}, err
 	}
-	series, err := restoredSeries(s)
+	series, err := restoredSeries(s, config.Key(job.StateRepository), from)
 	if err != nil {
 		return store.Command{}, err
 	}
@@ -142,8 +142,15 @@ func (r Recovery) fenceNamespaces(s *store.Snapshot) (changes []store.Change, er
 }
 
 // restoredSeries returns the changes that allow for what the former cluster has done to the repositories after it saved its state.
-func restoredSeries(s *store.Snapshot) ([]store.Change, error) {
+func restoredSeries(s *store.Snapshot, state api.Key, from Generation) ([]store.Change, error) {
 	var changes []store.Change
+	if _, stored := s.Get(state); !stored { // this was the first backup
+		put, err := record.Put(state, Series{Name: job.StateRepository, Locked: true, Generations: []Generation{from}}, store.Cond{})
+		if err != nil {
+			return nil, err
+		}
+		changes = append(changes, put)
+	}
 	for r := range s.Scan(Resource, "", api.Key{}) {
 		series, err := record.Decode[Series](r)
 		if err != nil {
@@ -154,6 +161,9 @@ func restoredSeries(s *store.Snapshot) ([]store.Change, error) {
 		// The former cluster may have forgotten the series, and then have made new backups under the same name.
 		if series.Forget.Pending() {
 			series.Forget.Done = series.Forget.Requested
+		}
+		if r.Key == state { // otherwise the last point would get the objects of the next backup, from after the disaster
+			series.Add(from)
 		}
 		put, err := record.Put(r.Key, series, store.Cond{})
 		if err != nil {

@@ -90,3 +90,13 @@ func (s *Series) Retain(all []Generation, rule settings.Backup) (retained []Gene
 	expired = slices.DeleteFunc(expired, func(id string) bool { return id == largest.ID })
 	return filter.Slice(all, func(g Generation) bool { return !slices.Contains(expired, g.ID) }), expired
 }
+
+// FarLarger returns the last generation before g that is more than twice as large, and reports whether there is one.
+func (s *Series) FarLarger(g Generation) (Generation, bool) {
+	for _, earlier := range slices.Backward(s.Generations) {
+		if !g.Found && earlier.Time.Before(g.Time) && g.Bytes < earlier.Bytes/maxShrinkage {
+			return earlier, true
+		}
+	}
+	return Generation{}, false
+}

@@ -305,7 +305,7 @@ func (b *bed) restoreControlPlane(at time.Time) error {
 	b.stopLeader()
 	repo := fakeRestic{bed: b, name: job.StateRepository, password: statePassword}
 	query := backupcatalog.NamespaceQuery{LatestTime: at}
-	_, newest, err := states{repository: repo, kinds: kindTable()}.newest(b.Context(), query, func(*store.Snapshot) bool { return true })
+	id, newest, err := states{repository: repo, kinds: kindTable()}.newest(b.Context(), query, func(*store.Snapshot) bool { return true })
 	if err != nil {
 		return err
 	}
@@ -313,7 +313,8 @@ func (b *bed) restoreControlPlane(at time.Time) error {
 	b.no(newest.State.Snapshot().Persist(&persisted))
 	b.store = store.NewLocal(api.NewCodec(kindTable(), 1<<20))
 	b.no(b.store.Mem().Restore(&persisted))
-	command, err := backupcatalog.Restored(b.snapshot(), at, func(l restic.Location) restic.Location {
+	from := backupcatalog.Generation{ID: id, Time: newest.Created, Consistent: true, Found: true}
+	command, err := backupcatalog.Restored(b.snapshot(), from, at, func(l restic.Location) restic.Location {
 		return l
 	})
 	b.no(err)

@@ -142,6 +142,7 @@ func TestRecoveryOfDirectory(t *testing.T) {
 			b.do(view.backupState, job.StateRepository)
 			backUpDirectory(b, "newest")
 			b.no(b.restoreControlPlane(time.Time{}))
+			b.equal("the backups of the state", b.listed(job.StateRepository), b.stored(job.StateRepository))
 			namespace := b.snapshot().Lookup(api.Key{Resource: "namespaces", Name: shop}).(*corev1.Namespace)
 			b.equal("the fences on any node", fmt.Sprint(hostdirs.Fenced(namespace, "n9")), "[/srv/app]")
 			tt.arrange(b)

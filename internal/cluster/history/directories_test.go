@@ -51,6 +51,8 @@ uid: u, controller: %v}]}, spec: {nodeName: n1, %s}`, controlled, spec))
 		{"with the claims", all(saved, pod(true)), last, "data=2@n1 replacing n1:/srv/app=1@n1 replacing -web-0", "writes to /mnt/media"},
 		{"alone", saved, alone, "n1:/srv/app=1@n1 replacing", "give it the nodeSelector"},
 		{"another namespace has the path", all(saved, shared), alone, "n1:/srv/app=1@n1 replacing", "namespace other writes"},
+		{"it was emptied", all(saved, func(b *bed) { b.backups.Bytes = 0 }, backup(dir)), alone,
+			"n1:/srv/app=4@n1 replacing", "the earlier backup 00000001"},
 		{"to another path", all(saved, pod(true)), beside, "n1:/srv/old=1@n1", ""},
 		{"which has files", all(lost, has("/srv/old", 1000, "")), beside, refused, "is not empty"},
 		{"nothing is missing", saved, namespaceTo(""), asks, "nothing is missing"},

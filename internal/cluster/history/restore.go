@@ -222,6 +222,9 @@ func summarize(p points.Point) string {
 		if c.Form != points.Backup {
 			place += " on " + c.Node
 		}
+		if c.Inconsistent {
+			place += ", not consistent"
+		}
 		data = append(data, fmt.Sprintf("%s (%s, %s)", c.Name(), claims.FormatSize(c.Bytes), place))
 	}
 	return messages.ShortenBytes(fmt.Sprintf("%s, %s: %s", age, p.Reason, cmp.Or(strings.Join(data, ", "), "only objects")), 160)

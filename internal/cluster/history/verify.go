@@ -40,7 +40,8 @@ func (s *Server) verify(ctx context.Context, namespace string, plan restorerecor
 			return ctx.Err()
 		case err != nil:
 			return transfers.Refuse(transfers.NoData, "backup %s of %s is damaged or out of reach, and nothing was restored: choose "+
-				"another point of `wherry -n %s history`, or restore the claims and directories one by one (%s)",
+				"another point of `wherry -n %s history`, or restore the claims and directories one by one; `wherry backup drill` "+
+				"checks whether later backups share the damage (%s)",
 				step.Copy.ID, hostdirs.Describe(step.Copy.Name()), namespace, messages.ShortenBytes(err.Error(), maxCause))
 		}
 	}

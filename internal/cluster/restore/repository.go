@@ -58,7 +58,8 @@ func (r Repository) Read(ctx context.Context, machine string, passphrase []byte,
 	fmt.Fprint(out, listing)
 	keyring := cluster.OpenKeyring(b.Keys)
 	b.State.Use(keyring)
-	command, err := backupcatalog.Restored(b.State.Snapshot(), at, func(former restic.Location) restic.Location {
+	from := backupcatalog.Generation{ID: chosen.ID, Time: chosen.Time, Bytes: chosen.Bytes, Consistent: true, Found: true}
+	command, err := backupcatalog.Restored(b.State.Snapshot(), from, at, func(former restic.Location) restic.Location {
 		return relocate(former, location, machine)
 	})
 	if err != nil {

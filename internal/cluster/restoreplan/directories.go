@@ -52,6 +52,11 @@ func nodeFor(p *planner, d hostdirs.Directory) string {
 			return present.Node
 		}
 	}
+	if log, err := restorerecord.Load(p.State, p.Namespace); err == nil { // the catalog has read it before
+		if node := log.Destination(d); !wasRemoved(p, node) {
+			return node
+		}
+	}
 	if nodes := p.future.list("nodes", ""); len(nodes) == 1 {
 		return nodes[0].GetName()
 	}
@@ -268,6 +273,10 @@ func checkBackup(ctx context.Context, p *planner, c points.Copy, state hostdirs.
 	found, err := findBackup(ctx, p, c)
 	if err != nil {
 		return err
+	}
+	if larger, shrunk := found.Series.FarLarger(found.Generation); shrunk {
+		p.ops.Warn("backup %s of directory %s has %s, but the earlier backup %s has %s: files may have been lost in between",
+			c.ID, c.Name(), claims.FormatSize(c.Bytes), larger.ID, claims.FormatSize(larger.Bytes))
 	}
 	switch unmounted := hostdirs.CheckMounted(found.Series.Directory.Mount, state.Mount); {
 	case unmounted == nil, p.As != "":

@@ -83,6 +83,18 @@ func (l *Log) Predecessor(present types.UID) (types.UID, bool) {
 	return r.Plan.Predecessor, r.Phase == Done
 }
 
+// Destination returns the node on which a directory has last been restored under its own path, or "".
+func (l *Log) Destination(d hostdirs.Directory) string {
+	for _, r := range slices.Backward(l.Restores) {
+		for _, step := range r.Plan.Steps {
+			if step.Done && step.Copy.Name() == d.String() && step.Directory.Path == d.Path {
+				return step.Target.Node
+			}
+		}
+	}
+	return ""
+}
+
 // Place returns a copy of replaced data with the batch and the time of their restore, if the log has that restore. So the data
 // that a restore has replaced are one point, however long it took.
 func (l *Log) Place(c points.Copy) points.Copy {

@@ -59,7 +59,7 @@ func (w *Worker) openDirectory(ctx context.Context, v *volume) error {
 		v.result.Note = "no data yet"
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
-		return errors.New("the directory is missing: mount its disk, or run `wherry restore`")
+		return fmt.Errorf("the directory was missing: mount its disk, or run `wherry -n %s restore`", v.Directory.Namespace)
 	case err != nil:
 		return err
 	}

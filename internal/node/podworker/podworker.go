@@ -141,6 +141,8 @@ type Cluster interface {
 	CheckReplica(v *corev1.PersistentVolume) error
 	// Fenced returns the directories of the node that are being restored for a namespace.
 	Fenced(namespace string) []string
+	// IsLost reports whether a directory of the node is missing, although the backups of a namespace have its files.
+	IsLost(namespace, dir string) bool
 	// Self returns the node's own object; nil if it is not known yet.
 	Self() *corev1.Node
 	// ServiceReady reports whether a Service has a ready endpoint.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -98,7 +99,7 @@ func (t volumeTranslator) volume(ctx context.Context, v *corev1.Volume) (volumes
 		}
 		out.Empty.PageSize, err = pageSize(&t.pod.Spec, v.EmptyDir.Medium)
 	case v.HostPath != nil:
-		err = t.checkFences()
+		err = t.checkDirectories(v.HostPath.Path)
 		out.Host = &volumes.Host{Path: v.HostPath.Path}
 		if v.HostPath.Type != nil {
 			out.Host.Type = string(*v.HostPath.Type)
@@ -159,11 +160,18 @@ func pageSize(spec *corev1.PodSpec, medium corev1.StorageMedium) (int64, error) 
 	return sizes[0], nil
 }
 
-// checkFences returns an error while a directory that the pod uses is being restored.
-func (t volumeTranslator) checkFences() error {
+// checkDirectories returns an error while a directory that the pod uses is being restored, and if mounting a path would create
+// a lost directory anew.
+func (t volumeTranslator) checkDirectories(mounted string) error {
 	for _, dir := range t.cluster.Fenced(t.pod.Namespace) {
 		if hostdirs.Uses(&t.pod.Spec, dir) {
 			return fmt.Errorf("directory %s is being restored", dir)
+		}
+	}
+	for dir := path.Clean(mounted); dir != path.Dir(dir); dir = path.Dir(dir) {
+		if t.cluster.IsLost(t.pod.Namespace, dir) {
+			return fmt.Errorf("directory %s is missing, but has backups: mount its disk, run `wherry -n %s restore`, or create it "+
+				"to begin empty", dir, t.pod.Namespace)
 		}
 	}
 	return nil

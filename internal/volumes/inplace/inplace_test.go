@@ -276,3 +276,14 @@ func TestExpiry(t *testing.T) {
 		}
 	})
 }
+
+func TestIsLost(t *testing.T) {
+	b := newBed(t)
+	b.no(b.NoteSaved("shop", b.path))
+	present := b.IsLost("shop", b.path)
+	b.no(os.RemoveAll(b.path))
+	got := []bool{present, b.IsLost("shop", b.path), b.IsLost("other", b.path), b.IsLost("shop", b.path+"2")}
+	if want := []bool{false, true, false, false}; !slices.Equal(got, want) {
+		t.Errorf("present, missing, for another namespace, never saved: got %v, want %v", got, want)
+	}
+}

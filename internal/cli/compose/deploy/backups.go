@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/filter"
@@ -56,6 +58,8 @@ type backupPlan struct {
 	// paths has the coverage of each path. It keeps the recorded paths that no enabled service mounts.
 	paths    map[string]coverage
 	refusals Refusals
+	// wasRemoved has the former nodes of backed-up directories that have left the cluster.
+	wasRemoved map[string]bool
 }
 
 // planBackups needs a plan that has been translated.
@@ -142,6 +146,23 @@ func (b *backupPlan) included() []string {
 	return dirs
 }
 
+// findRemovedNodes sets wasRemoved.
+func (b *backupPlan) findRemovedNodes(ctx context.Context) error {
+	p := b.plan
+	b.wasRemoved = map[string]bool{}
+	for _, m := range p.record.Mounts {
+		if m.Node == "" || m.Node == p.node.Name || !p.record.Backups[m.HostPath].included() {
+			continue
+		}
+		node, err := optional(p.Kube.CoreV1().Nodes().Get(ctx, m.Node, metav1.GetOptions{}))
+		if err != nil {
+			return err
+		}
+		b.wasRemoved[m.Node] = node == nil
+	}
+	return nil
+}
+
 // checkLost refuses to start a service on an empty directory while a backup has its files.
 func (b *backupPlan) checkLost(ctx context.Context) error {
 	p := b.plan
@@ -164,6 +185,19 @@ func (b *backupPlan) checkLost(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// createEmpty creates the missing directories of the services that are to start empty. The node would wait for their restore.
+func (b *backupPlan) createEmpty() {
+	p := b.plan
+	for _, m := range p.result.Mounts {
+		if choice, _ := p.options.decide(m.Service); !p.local || choice != startEmpty || !b.paths[m.HostPath].included() {
+			continue
+		}
+		if err := os.MkdirAll(m.HostPath, 0o755); err != nil {
+			p.out.warn("if service %s waits for its directory, create that as root: %v", m.Service, err)
+		}
+	}
 }
 
 // report prints what the backups have and lack. It goes by the templates, because Up may have left some services as they were.

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
@@ -120,6 +122,7 @@ func TestLostDirectoryWithABackupDoesNotStartEmpty(t *testing.T) {
 	w.must(os.RemoveAll(dir))
 	w.refused(w.tryUp(database("./data:/d"), UpOptions{}), "a backup has its files", "--empty=db")
 	w.up(database("./data:/d"), UpOptions{Empty: []string{"db"}})
+	w.must(os.Remove(dir)) // it exists, and is empty
 }
 
 func TestEstimateEndsAtItsLimit(t *testing.T) {
@@ -130,4 +133,15 @@ func TestEstimateEndsAtItsLimit(t *testing.T) {
 	if bytes, complete := estimate(w.dir, 2); bytes != 1 || complete {
 		t.Errorf("got %d bytes and complete=%v, want only the first file", bytes, complete)
 	}
+}
+
+func TestProjectFollowsItsRestoredDirectory(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.write("data/rows", "1")
+	w.up(database("./data:/d"), UpOptions{})
+	w.Host = HostID{"n2", "n2"}
+	w.refused(w.tryUp(database("./data:/d"), UpOptions{Node: "n2"}), "would leave these data behind")
+	w.must(w.Kube.CoreV1().Nodes().Delete(t.Context(), "n1", metav1.DeleteOptions{}))
+	w.up(database("./data:/d"), UpOptions{Node: "n2"})
 }

@@ -122,6 +122,9 @@ func (p *plan) planData(ctx context.Context) error {
 			p.warnOfIdleImport(c)
 		}
 	}
+	if err := p.backups.findRemovedNodes(ctx); err != nil {
+		return err
+	}
 	for _, m := range mounts {
 		p.checkMount(m)
 	}
@@ -330,6 +333,9 @@ func (p *plan) leavesData(old, m mount) bool {
 		}
 		isPendingClone := old.Claim != "" && claims.SourceOf(claim) == old.Claim && claim.Spec.VolumeName == ""
 		return !isPendingClone
+	}
+	if p.local && p.record.Backups[old.HostPath].included() && old.HostPath == m.HostPath && p.backups.wasRemoved[old.Node] {
+		return isMissing(m.HostPath) || isEmpty(m.HostPath) // otherwise a restore has brought it here
 	}
 	visible := p.local && old.Node == p.node.Name
 	if !visible { // a path that cannot be examined may have data

@@ -190,6 +190,7 @@ func (p *plan) carryOut(ctx context.Context) error {
 			return err
 		}
 	}
+	p.backups.createEmpty()
 	if err := p.fillClaims(ctx); err != nil {
 		return err
 	}
