@@ -119,14 +119,20 @@ func restoreVersion(u *call) {
 func undoRestore(u *call) {
 	claim := u.chooseClaim()
 	subject := ""
-	switch u.choose("of", "claim", "workload", "namespace") {
+	kinds := []string{"claim", "workload", "namespace"}
+	if hasDirectory(u.cluster, u.app) {
+		kinds = append(kinds, "directory")
+	}
+	switch u.choose("of", kinds...) {
+	case "directory":
+		subject = hostDirectory
 	case "claim":
 		subject = "pvc/" + claim
 	case "workload":
 		subject = u.app.workloadOf(claim)
 	}
 	var former []copyRequest
-	for _, name := range u.app.claims() {
+	for _, name := range u.app.data() {
 		former = append(former, copyRequest{claim: name, rows: u.app.writerOf(name).present(name)})
 	}
 	if r := u.restore(subject, "--to", lastBackup); !r.ok() || !strings.Contains(r.stdout, "undoes it") {

@@ -25,6 +25,8 @@ type action struct {
 	ready func(*cluster, *app) bool
 	// harmless means that status must have no problem after the action, unless something else has gone wrong.
 	harmless bool
+	// sweptOnly means that no walk draws the action, because its result is certain only without other actions.
+	sweptOnly bool
 }
 
 // actions is the table to which a feature adds its commands.
@@ -40,6 +42,12 @@ var actions = []action{
 	{name: "restore-as", run: restoreAside, needs: "backup", ready: hasBackups},
 	{name: "undo-restore", run: undoRestore, needs: "backup", ready: hasBackups},
 	{name: "cancel-restore", run: cancelRestore, needs: "backup", ready: hasBackups},
+	{name: "restore-directory", run: restoreDirectory, applies: hasDirectory, needs: "backup", ready: hasBackups, harmless: true},
+	{name: "restore-directory-as", run: restoreDirectoryAside, applies: hasDirectory, needs: "backup", ready: hasBackups, harmless: true},
+	{name: "lose-directory", run: loseDirectory, applies: hasDirectory, needs: "backup", ready: hasBackups},
+	{name: "remove-former", run: removeFormer, applies: hasDirectory, harmless: true},
+	{name: "change-all", run: changeAll, applies: hasDirectory, sweptOnly: true},
+	{name: "restore-all", run: restoreAll, applies: hasDirectory, needs: "change-all", ready: hasChanged, sweptOnly: true},
 	{name: "export", run: export, harmless: true},
 	{name: "import", run: importArchive, needs: "export", ready: hasExport, harmless: true},
 	{name: "undelete", run: undelete, needs: "import", ready: hasTrash, harmless: true},
@@ -101,7 +109,7 @@ func hasTrash(c *cluster, a *app) bool {
 }
 
 func hasBackups(c *cluster, a *app) bool {
-	return !slices.ContainsFunc(a.claims(), func(claim string) bool { return len(c.catalog.backups(a.name, claim)) == 0 })
+	return !slices.ContainsFunc(a.data(), func(claim string) bool { return len(c.catalog.backups(a.name, claim)) == 0 })
 }
 
 // snapshotList has the ready snapshots of an application.
@@ -175,10 +183,10 @@ func deleteSnapshot(u *call) {
 	}
 }
 
-var reportedBackup = regexp.MustCompile(`(?m)^claim \S+/(\S+): backup (\w+)`)
+var reportedBackup = regexp.MustCompile(`(?m)^(?:claim \S+/|directory \w+:)(\S+): backup (\w+)`)
 
 func backUp(u *call) {
-	claim := u.chooseClaim() // reading a backup takes half a second
+	claim := u.choose("claim", u.app.data()...) // reading a backup takes half a second
 	before := u.app.writerOf(claim).present(claim)
 	r := u.within(backupLimit, testbed.Client, "wherry backup now -n "+u.app.name)
 	for _, reported := range reportedBackup.FindAllStringSubmatch(r.stdout, -1) {

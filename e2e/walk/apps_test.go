@@ -16,6 +16,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // app is an application of testdata/apps, and what the walk knows of it. Its name is that of its namespace.
@@ -42,6 +43,8 @@ type app struct {
 	// snapshots has the directories of the snapshots on their nodes, by the names of the VolumeSnapshots.
 	snapshots map[string]string
 	promises  []promise
+	// saved is the moment to which restore-all returns, or nil.
+	saved *savedMoment
 	// checked is when the last check of the data began.
 	checked time.Time
 	// refusedSizes has the request of each claim whose failed growth has been checked.
@@ -68,6 +71,9 @@ func newApps() []*app {
 		{name: "wiki", file: "wiki.yaml", workload: "deployment/wiki", reapplied: true, writers: []*writer{
 			{name: "wiki", claims: []string{"pages"}},
 		}},
+		{name: album, file: "album.yaml", workload: "deployment/album", writers: []*writer{
+			{name: album, claims: []string{"tags", "thumbs"}, hasDirectory: true},
+		}},
 		{name: bystander, file: "bystander.yaml", workload: "deployment/bystander", writers: []*writer{
 			{name: bystander, claims: []string{"letters"}},
 		}},
@@ -86,6 +92,14 @@ func (a *app) isCompose() bool { return a.workload == "" }
 func (a *app) claims() (all []string) {
 	for _, w := range a.writers {
 		all = append(all, w.claims...)
+	}
+	return all
+}
+
+// data returns the claims and the directory.
+func (a *app) data() (all []string) {
+	for _, w := range a.writers {
+		all = append(all, w.data()...)
 	}
 	return all
 }
@@ -123,12 +137,14 @@ func (a *app) newName(prefix string) string {
 type view struct {
 	// terminating means that the namespace or a workload is being deleted.
 	terminating bool
-	workloads   []workload
-	ingresses   int
-	services    int
-	pods        []corev1.Pod
-	claims      []corev1.PersistentVolumeClaim
-	volumes     []corev1.PersistentVolume
+	// fenced means that a directory is being restored.
+	fenced    bool
+	workloads []workload
+	ingresses int
+	services  int
+	pods      []corev1.Pod
+	claims    []corev1.PersistentVolumeClaim
+	volumes   []corev1.PersistentVolume
 }
 
 // workload is a Deployment or a StatefulSet.
@@ -172,6 +188,7 @@ func (a *app) look(ctx context.Context, kube kubernetes.Interface) (*view, error
 	}
 	v := &view{
 		terminating: len(namespaces.Items) > 0 && namespaces.Items[0].DeletionTimestamp != nil,
+		fenced:      len(namespaces.Items) > 0 && namespaces.Items[0].Annotations[hostdirs.FenceAnnotation] != "",
 		ingresses:   len(ingresses.Items),
 		services:    len(services.Items),
 		pods:        pods.Items,

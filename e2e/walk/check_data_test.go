@@ -57,6 +57,7 @@ func (s *step) checkData() {
 		s.checkCopies()
 		s.checkAsides()
 		s.checkUndone()
+		s.checkSavedObjects()
 	}
 	s.checkCapacities()
 	s.checkPromises()
@@ -75,13 +76,11 @@ func (s *step) find(claim, name string, fits func(rows.Rows) bool) (dataCopy, er
 
 // checkJump checks that each claim whose rows have changed has exactly a copy that a command has named.
 func (s *step) checkJump(w *writer, j jump) {
-	emptied := false
-	for i, claim := range w.claims {
+	for i, claim := range w.data() {
 		before, after := j.before[i], j.after[i]
 		if slices.Equal(before, after) {
 			continue
 		}
-		emptied = emptied || len(after) == 0
 		if s.before.node(claim) != s.lostNode || s.lostNode == "" {
 			s.app.promises = append(s.app.promises, promise{claim: claim, rows: before})
 		}
@@ -94,11 +93,20 @@ func (s *step) checkJump(w *writer, j jump) {
 				claim, before, after, s.origin(claim, after), err)
 		}
 	}
+	s.checkMoment(w.data(), j.after)
+}
+
+// checkMoment checks that each two volumes of a pod are of one moment.
+func (s *step) checkMoment(names []string, held []rows.Rows) {
 	// The successor of a deleted claim may be empty, and justify has checked all other empty claims.
-	excused := slices.ContainsFunc(w.claims, func(claim string) bool { return slices.Contains(s.otherMoment, claim) })
-	if len(w.claims) > 1 && !excused && !emptied && !rows.SameMoment(j.after[0], j.after[1]) {
-		s.fail(checkData, "without a warning, the claims are of different moments: %s has %v, and %s has %v",
-			w.claims[0], j.after[0], w.claims[1], j.after[1])
+	counts := func(i int) bool { return len(held[i]) > 0 && !slices.Contains(s.otherMoment, names[i]) }
+	for second := range names {
+		for first := range second {
+			if counts(first) && counts(second) && !rows.SameMoment(held[first], held[second]) {
+				s.fail(checkData, "without a warning, the data are of different moments: %s has %v, and %s has %v",
+					names[first], held[first], names[second], held[second])
+			}
+		}
 	}
 }
 
@@ -149,7 +157,7 @@ func (s *step) origin(claim string, got rows.Rows) string {
 
 // checkReported checks that each claim has the copy that the last command for it has reported, and only newer rows after it.
 func (s *step) checkReported(w *writer, firstNumber int) {
-	for _, claim := range w.claims {
+	for _, claim := range w.data() {
 		permits := s.permits[claim]
 		if len(permits) == 0 || !permits[len(permits)-1].reported {
 			continue
@@ -223,16 +231,31 @@ func (s *step) checkCapacities() {
 	}
 }
 
+// hasGivenUp reports whether the user has destroyed the data of a promise in this step.
+func (s *step) hasGivenUp(p promise) bool {
+	switch {
+	case p.claim != hostDirectory:
+		return s.purged || s.lostNode != "" && p.last.node == s.lostNode
+	case p.last.name == formerFiles:
+		return s.removedFormer
+	default: // the directory itself has had them
+		return s.lostDirectory
+	}
+}
+
 // checkPromises checks that the nodes offer all data that were deleted or replaced.
 func (s *step) checkPromises() {
 	a := s.app
-	a.promises = slices.DeleteFunc(a.promises, func(p promise) bool {
-		return s.purged || s.lostNode != "" && p.last.node == s.lostNode
-	})
+	a.promises = slices.DeleteFunc(a.promises, s.hasGivenUp)
 	var broken []string
 	var offered []dataCopy
 	err := s.cluster.await(remedyTime, func() (err error) {
 		offered, err = s.cluster.catalog.recoverable(s.cluster.t.Context(), a.name)
+		if err != nil || !hasDirectory(s.cluster, a) {
+			return err
+		}
+		former, err := s.cluster.catalog.offeredDirectories(s.cluster.t.Context())
+		offered = append(offered, former...)
 		return err
 	})
 	if err != nil {

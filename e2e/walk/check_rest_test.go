@@ -172,6 +172,9 @@ func (c *cluster) inventory(node, loops string) (map[string]string, error) {
 			present[name] = path.Join(volumeDir, dir, e.Name())
 		}
 	}
+	for _, name := range unfinishedDirectoryWork(root) {
+		present[name] = name
+	}
 	return present, nil
 }
 

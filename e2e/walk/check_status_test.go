@@ -160,6 +160,8 @@ func (v *view) checkReady(a *app) error {
 		}
 	}
 	switch {
+	case v.fenced:
+		return errors.New("a directory is being restored")
 	case v.terminating, slices.ContainsFunc(v.claims, func(c corev1.PersistentVolumeClaim) bool { return c.DeletionTimestamp != nil }):
 		return errors.New("its objects are being deleted")
 	case slices.ContainsFunc(v.workloads, func(w workload) bool { return w.stale }):
@@ -347,7 +349,7 @@ func (r *recovery) runRemedy(p *wherryv1.Problem) bool {
 	r.note("# status: %s %s: %s", p.GetObject().GetKind(), p.GetObject().GetName(), p.GetReason())
 	command := p.GetRemedy().GetCommand()
 	if strings.Contains(command, "rollout undo") && r.app != nil {
-		r.excuseVersion(r.app.claims()...)
+		r.excuseVersion(r.app.data()...)
 	}
 	result := r.shell("%s", command)
 	r.followed[keyOf(p)] = time.Now()

@@ -83,6 +83,7 @@ func (c *catalog) scan(ctx context.Context) {
 		if err != nil {
 			continue // a fault has stopped the node
 		}
+		_, _ = c.readFormer(node, root) // an undo may be moving a directory
 		for _, place := range []string{trashDir, snapshotDir} {
 			entries, _ := os.ReadDir(path.Join(root, volumeDir, place)) // it may not exist yet
 			for _, e := range entries {
@@ -255,6 +256,9 @@ func (c *catalog) onNodes(namespace, claim string) (all []dataCopy) {
 
 // backups returns restic's files for the backups of a claim, the newest first. The name of a file begins with the backup's ID.
 func (c *catalog) backups(namespace, claim string) []string {
+	if claim == hostDirectory {
+		claim = directoryNode + strings.ReplaceAll(claim, "/", "-")
+	}
 	files, _ := filepath.Glob(filepath.Join(c.cluster.repository(), namespace+"_"+claim+"_*", "snapshots", "*")) // a valid pattern
 	written := func(file string) time.Time {
 		info, err := os.Stat(file)

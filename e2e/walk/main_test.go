@@ -16,6 +16,7 @@ var (
 	duration   = flag.Duration("duration", 0, "the time after which no further round begins; 0 runs the short walk of `make test-all`")
 	selection  = flag.String("actions", "", "the actions and faults, separated by commas; by default, half of the actions for each seed")
 	scriptFile = flag.String("script", "", "a script to replay instead of the random walk")
+	firstWrite = flag.Int("write", 1, "the write at which a sweep begins with its first fault, to continue an earlier sweep")
 	shrinkTime = flag.Duration("shrink", 0, "the time after which no further attempt to shorten a failing script begins")
 	strict     = flag.Bool("strict", false, "fail also for a known failure")
 	output     = flag.String("output", "", "the directory for the scripts and logs of failures; by default, they are only printed")

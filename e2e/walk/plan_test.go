@@ -1,6 +1,7 @@
 package walk
 
 import (
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -24,10 +25,13 @@ type plannedCopy struct {
 }
 
 var (
-	planRow = regexp.MustCompile(`(?m)^  (\S+) +((?:backup|snapshot|volume) (\S+)) .* (none|go to the trash) *$`)
+	planRow = regexp.MustCompile(`(?m)^  (\S+) +((?:backup|snapshot|volume|its) (former files|\S+)) .* ` +
+		`(none|go to the trash|stay beside it) *$`)
+	// asClaim makes the messages about a directory read like those about a claim.
+	asClaim = strings.NewReplacer("directory "+directoryNode+":", "claim ", directoryNode+":/", "/")
 
 	warnsOfMoment = regexp.MustCompile(`Warning: (?:claim (\S+) of \S+ keeps its present data|the point lacks claim (\S+),|` +
-		`the claims are of different moments: (\S+) is \S+ older than (\S+))`)
+		`the claims are of different moments: (\S+) is \S+ older than (\S+)|\S+ writes to (\S+) on its host, which does not return)`)
 	warnsOfVersion = regexp.MustCompile(`Warning: (?:\S+ is (?:of another version|\S+ older) than the data|` +
 		`volume \S+ on node \S+ is in no restore point) of claim (\S+),`)
 	warnsOfEmpty    = regexp.MustCompile(`Warning: claim (\S+) has no copy, and gets an empty volume`)
@@ -46,6 +50,7 @@ func captured(pattern *regexp.Regexp, text string) (all []string) {
 }
 
 func readPlan(r result) plan {
+	r.stderr = asClaim.Replace(r.stderr)
 	p := plan{
 		otherMoment:    captured(warnsOfMoment, r.stderr),
 		otherVersion:   captured(warnsOfVersion, r.stderr),
@@ -58,7 +63,7 @@ func readPlan(r result) plan {
 			name:       row[3],
 			isSnapshot: strings.HasPrefix(row[2], "snapshot "),
 			replaces:   row[4] != "none",
-			reported:   strings.Contains(r.stdout, "/"+row[1]+": restored "+row[2]+"\n"),
+			reported:   strings.Contains(r.stdout, path.Join("/", row[1])+": restored "+row[2]+"\n"),
 		})
 	}
 	return p
@@ -66,6 +71,7 @@ func readPlan(r result) plan {
 
 // interpretRestore records what a confirmed plan allows. The command prints its plan first, so a killed command allows no more.
 func (s *step) interpretRestore(r result) {
+	s.change(func(i *intent) { i.restores++ })
 	if strings.Contains(r.line, "--cancel") {
 		s.interpretCancel(r)
 	}
@@ -76,7 +82,7 @@ func (s *step) interpretRestore(r result) {
 	}
 	hasPoint := strings.Contains(r.line, "--to ")
 	// Without a point, a claim must get its newest rows, unless something else has taken them away.
-	if hasPoint || !s.exclusive || s.lostNode != "" {
+	if hasPoint || !s.exclusive || s.lostNode != "" || s.lostDirectory {
 		for _, c := range p.copies {
 			s.permit(permit{name: c.name, isSnapshot: c.isSnapshot, reported: c.reported}, c.claim)
 		}
@@ -87,7 +93,7 @@ func (s *step) interpretRestore(r result) {
 	s.permit(permit{name: noData}, p.empty...)
 	s.excuseMoment(p.otherMoment...)
 	s.excuseVersion(p.otherVersion...)
-	for _, claim := range s.app.claims() {
+	for _, claim := range s.app.data() {
 		if slices.Contains(p.olderWorkloads, s.app.workloadOf(claim)) {
 			s.excuseVersion(claim)
 		}
@@ -97,9 +103,9 @@ func (s *step) interpretRestore(r result) {
 // interpretCancel records that the user wants the claims of a restore as they are.
 func (s *step) interpretCancel(r result) {
 	if !s.faultless { // the answer may be lost
-		s.excuse(s.app.claims()...)
+		s.excuse(s.app.data()...)
 	}
-	for _, list := range captured(cancelledClaims, r.stdout) {
+	for _, list := range captured(cancelledClaims, asClaim.Replace(r.stdout)) {
 		s.excuse(strings.Split(list, ", ")...)
 	}
 }
@@ -112,7 +118,7 @@ func (s *step) checkPlan(r result, p plan) {
 		s.fail(checkData, "a restore without --to replaces something: %v", r)
 	}
 	writesObjects := setsBack || strings.Contains(r.stdout, "  Creates: ")
-	onlyData := strings.Contains(r.line, "--data-only") || claimSubject.MatchString(r.line)
+	onlyData := strings.Contains(r.line, "--data-only") || claimSubject.MatchString(r.line) || strings.Contains(r.line, hostDirectory)
 	if writesObjects && onlyData {
 		s.fail(checkData, "a restore of data changes objects: %v", r)
 	}
@@ -124,16 +130,23 @@ func TestWarningExcusesOnlyWhatItNames(t *testing.T) {
   CLAIM    GETS              AS OF     NODE   PRESENT DATA
   orders   backup 0a1b2c3d   unknown   n1     go to the trash
   photos   volume pvc-1      unknown   n1     none
+  /srv/a   its former files  unknown   n1     stay beside it
 claim shop/orders: restored backup 0a1b2c3d
+directory n1:/srv/a: restored its former files
 `,
 		stderr: `Warning: Flux manages deployment/shop, and may undo its restore: make the same change there
 Warning: claim logs of deployment/shop keeps its present data, which are of a different moment
+Warning: directory n1:/srv/b of deployment/shop keeps its present data, which are of a different moment
 Warning: deployment/shop is of another version than the data of claim photos, which have run with main=shop:2
 `,
 	})
 	want := plan{
-		copies:       []plannedCopy{{claim: "orders", name: "0a1b2c3d", replaces: true, reported: true}, {claim: "photos", name: "pvc-1"}},
-		otherMoment:  []string{"logs"},
+		copies: []plannedCopy{
+			{claim: "orders", name: "0a1b2c3d", replaces: true, reported: true},
+			{claim: "photos", name: "pvc-1"},
+			{claim: "/srv/a", name: formerFiles, replaces: true, reported: true},
+		},
+		otherMoment:  []string{"logs", "/srv/b"},
 		otherVersion: []string{"photos"},
 	}
 	if diff := cmp.Diff(want, got, cmp.AllowUnexported(plan{}, plannedCopy{})); diff != "" {

@@ -85,6 +85,12 @@ type intent struct {
 	disturbed bool
 	// purged means that the user has given up the data in the trash.
 	purged bool
+	// lostDirectory means that the user has removed the directory, and removedFormer the directories that restores have replaced.
+	lostDirectory, removedFormer bool
+	// restoredAll means that the application must be as in its saved moment.
+	restoredAll bool
+	// restores counts the commands `wherry restore`.
+	restores int
 	// lostNode is the node whose data the user has given up.
 	lostNode string
 	// unfinished means that a command has ended without the result of its request, and failed that any command has failed.

@@ -27,7 +27,8 @@ func TestSweep(t *testing.T) {
 	p.begin(*firstSeed)
 	s := newSummary()
 	defer fmt.Println(s)
-	names := slices.DeleteFunc(p.actions, func(name string) bool { return actionNamed(name).onCluster })
+	// change-all only prepares restore-all, and must not be interrupted.
+	names := slices.DeleteFunc(p.actions, func(name string) bool { return actionNamed(name).onCluster || name == "change-all" })
 	if len(names) == 0 {
 		t.Fatal("a sweep needs an action on an application")
 	}
@@ -35,6 +36,9 @@ func TestSweep(t *testing.T) {
 	p.rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 	for i, name := range names {
 		w := &sweep{action: actionNamed(name), faults: p.faults, summary: s}
+		if i == 0 {
+			w.write = *firstWrite - 1
+		}
 		apps := slices.DeleteFunc(newApps(), func(a *app) bool { return a.name == bystander || !w.action.appliesTo(nil, a) })
 		w.subject = apps[p.rand.IntN(len(apps))].name
 		for len(w.faults) > 0 && time.Since(s.began) < *duration && !t.Failed() { // a known failure can break the application
@@ -68,7 +72,7 @@ type sweep struct {
 // next returns the calls of the next round, or none at the end.
 func (w *sweep) next(c *cluster) []*script.Call {
 	if w.waiting && w.summary.faults[w.faults[0]] == w.struck {
-		w.summary.printf("%s of %s has had %s after each of %d writes", w.action.name, w.subject, w.faults[0], w.write-1)
+		w.summary.printf("%s of %s has had %s after each write up to %d", w.action.name, w.subject, w.faults[0], w.write-1)
 		w.faults = w.faults[1:]
 		w.write = 0
 	}

@@ -22,6 +22,7 @@ const roundsPerSeed = 16
 // The short walk of `make test-all`. Its actions are quick, and its seed draws roomy disks.
 const (
 	shortRounds  = 8
+	shortApps    = "shop,db,notes,wiki"
 	shortActions = "snapshot,revert,export,import,undelete,adopt,purge,delete-workload,restart,compose-down,kill-leader,kill-node"
 )
 
@@ -38,12 +39,20 @@ func TestWalk(t *testing.T) {
 		names = shortActions
 	}
 	p := newPlanner(t, names)
+	p.actions = slices.DeleteFunc(p.actions, func(name string) bool { return actionNamed(name).sweptOnly })
+	if len(p.actions) == 0 {
+		t.Fatalf("only a sweep runs %s", names)
+	}
 	s := newSummary()
 	defer func() { fmt.Printf("%v\n%s\n", s, s.unmet(p.actions)) }()
 	hasTime := func() bool { return time.Since(s.began) < *duration }
 	for seed := *firstSeed; seed == *firstSeed || hasTime(); seed++ {
 		p.begin(seed)
-		o := runTestbed(t, s, seed, p.setup(), func(c *cluster) []*script.Call {
+		setup := p.setup()
+		if *duration == 0 {
+			setup.Set("apps", shortApps)
+		}
+		o := runTestbed(t, s, seed, setup, func(c *cluster) []*script.Call {
 			timeIsOver := *duration > 0 && !hasTime()
 			if len(c.script.Rounds) == rounds || timeIsOver || len(c.active()) < 2 {
 				return nil

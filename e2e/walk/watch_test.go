@@ -18,6 +18,7 @@ import (
 var watchedResources = []schema.GroupVersionResource{
 	{Version: "v1", Resource: "namespaces"},
 	{Version: "v1", Resource: "pods"},
+	{Version: "v1", Resource: "configmaps"},
 	{Version: "v1", Resource: "persistentvolumeclaims"},
 	{Version: "v1", Resource: "persistentvolumes"},
 	{Group: "apps", Version: "v1", Resource: "deployments"},

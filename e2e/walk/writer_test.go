@@ -26,6 +26,8 @@ const (
 type writer struct {
 	name   string
 	claims []string
+	// hasDirectory means that the pod's last volume is hostDirectory.
+	hasDirectory bool
 
 	mu sync.Mutex
 	// number is that of the last row that was sent.
@@ -58,6 +60,14 @@ type downgrade struct {
 // jump is a change between two acknowledged writes, in which at least one volume has not just gained rows. before and after have
 // the rows of each volume.
 type jump struct{ before, after []rows.Rows }
+
+// data returns the names of the pod's volumes. The checks treat a directory as a claim whose name is a path.
+func (w *writer) data() []string {
+	if w.hasDirectory {
+		return append(slices.Clone(w.claims), hostDirectory)
+	}
+	return w.claims
+}
 
 // run sends rows until ctx ends. After a failure, it turns to the next of the nodes.
 func (w *writer) run(ctx context.Context, client *http.Client, nodes func() []string) {
@@ -124,11 +134,11 @@ func (w *writer) record(number int, sent time.Time, report rows.Report) {
 		j.after = append(j.after, v.Rows.Among(w.acknowledged))
 		jumped = jumped || !slices.Equal(j.before[i], j.after[i])
 		if v.Damage != "" && v.Damage != former.Damage {
-			w.events.damage = append(w.events.damage, fmt.Sprintf("claim %s is damaged: %s", w.claims[i], v.Damage))
+			w.events.damage = append(w.events.damage, fmt.Sprintf("claim %s is damaged: %s", w.data()[i], v.Damage))
 		}
 		found, written := v.Rows.LastStart()
 		if isFirstWrite := len(written.Among(w.acknowledged)) == 0; isFirstWrite && found > report.Version {
-			w.events.downgrades = append(w.events.downgrades, downgrade{claim: w.claims[i], version: report.Version, found: found})
+			w.events.downgrades = append(w.events.downgrades, downgrade{claim: w.data()[i], version: report.Version, found: found})
 		}
 	}
 	if jumped {
@@ -171,10 +181,10 @@ func (w *writer) present(claim string) rows.Rows { return w.acknowledgedOf(w.vol
 // volume returns the last reported state of a claim.
 func (w *writer) volume(claim string) rows.Volume {
 	last, _, _ := w.state()
-	return last.Volumes[slices.Index(w.claims, claim)]
+	return last.Volumes[slices.Index(w.data(), claim)]
 }
 
 // writerOf returns the writer of a claim.
 func (a *app) writerOf(claim string) *writer {
-	return a.writers[slices.IndexFunc(a.writers, func(w *writer) bool { return slices.Contains(w.claims, claim) })]
+	return a.writers[slices.IndexFunc(a.writers, func(w *writer) bool { return slices.Contains(w.data(), claim) })]
 }

@@ -13,6 +13,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"math/rand/v2"
 	"net/http"
@@ -158,7 +159,13 @@ func (v *volume) store(name string, flag int, data []byte) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(data)
+	end, err := f.Seek(0, io.SeekEnd)
+	if err != nil {
+		return errors.Join(err, f.Close())
+	}
+	if _, err = f.Write(data); err != nil { // a full disk must not leave half a row
+		err = errors.Join(err, f.Truncate(end))
+	}
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
