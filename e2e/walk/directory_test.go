@@ -91,10 +91,11 @@ func loseDirectory(u *call) {
 		u.fail(checkRemedies, "a missing directory does not return: %v", r)
 	default:
 		u.permit(permit{name: noData}, hostDirectory)
+		u.on(directoryNode, "mkdir -p %s", hostDirectory) // otherwise the pod waits
 	}
 }
 
-// removeFormer frees the space of the replaced directories, as docs/restore.md allows.
+// removeFormer frees the space of the replaced directories.
 func removeFormer(u *call) {
 	if u.exclusive { // otherwise a restore could be using them
 		u.change(func(i *intent) { i.removedFormer = true })
