@@ -1,6 +1,7 @@
 package patch
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/quantities"
 )
 
 // strategic stores current, patched with a strategic merge patch, in obj. The
@@ -26,12 +28,16 @@ func strategic(obj, current runtime.Object, patch []byte, validation string) (wa
 		return nil, apierr.BadRequest("%w", err)
 	}
 	shown := fmt.Sprintf("%+v", changes) // before the merge modifies it
+	suspect := hasLongExponent(changes)
 	after, err := merge(before, changes, obj)
 	if err != nil {
 		return nil, err
 	}
-	if err := api.CheckQuantities(after, obj); err != nil {
-		return nil, invalid(shown, err)
+	// The stored object has been checked. A UID such as 1e234567-… must not change the error of a patch.
+	if suspect {
+		if err := api.CheckQuantities(after, obj); err != nil {
+			return nil, invalid(shown, err)
+		}
 	}
 	err = runtime.DefaultUnstructuredConverter.FromUnstructuredWithValidation(after, obj, validation != api.ValidateIgnore)
 	if strict, ok := runtime.AsStrictDecodingError(err); ok {
@@ -63,4 +69,10 @@ func merge(before, changes map[string]any, schema runtime.Object) (after map[str
 		return nil, unprocessable(err)
 	}
 	return nil, apierr.BadRequest("%w", err)
+}
+
+// hasLongExponent reports whether any text in a patch may be a quantity with a long exponent.
+func hasLongExponent(changes map[string]any) bool {
+	text, err := json.Marshal(changes) // without the escapes of the request
+	return err != nil || quantities.CheckJSON(text, func([]byte) error { return quantities.ErrExponent }) != nil
 }
