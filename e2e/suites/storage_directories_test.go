@@ -73,7 +73,7 @@ func TestOffsiteDirectory(t *testing.T) {
 
 	t.Log("a pause outlasts the probe's timeout, and ends when noded is killed")
 	s3.During("backup now rows", "PUT", paused, func() func() {
-		time.Sleep(25 * time.Second)
+		time.Sleep(25 * time.Second) // longer than the timeout of the liveness probe
 		return kill("n1")()
 	}, func() { write("saved") })
 	d.Prints("^0$", "wherry get pod web-0 -o jsonpath={.status.containerStatuses[0].restartCount}")

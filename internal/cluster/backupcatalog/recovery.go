@@ -99,7 +99,7 @@ func Restored(
 	return store.Command{Changes: append(slices.Concat(series, fences), putConfig, putRecovery)}, nil
 }
 
-// lostDirectories returns the directories of a state, and those that its own recovery has not brought back.
+// lostDirectories returns the directories that a state backs up, and the directories that an earlier recovery has not restored yet.
 func lostDirectories(s *store.Snapshot) (all []LostDirectory, err error) {
 	c, err := Load(s)
 	if c == nil || err != nil {

@@ -226,8 +226,14 @@ func TestForeignDataHaveNoPrivileges(t *testing.T) {
 		b.no(unix.Stat(b.path+"/file", &st))
 		_, noCapability := unix.Getxattr(b.path+"/file", "security.capability", nil)
 		_, noDevice := os.Lstat(b.path + "/null")
-		if dropped := []bool{st.Mode&0o6000 == 0, noCapability != nil, noDevice != nil}; slices.Contains(dropped, !foreign) {
-			t.Errorf("foreign %v: the set-ID bits, the capability and the device are dropped: %v", foreign, dropped)
+		if dropped := st.Mode&0o6000 == 0; dropped != foreign {
+			t.Errorf("foreign %v: got the mode %o", foreign, st.Mode)
+		}
+		if dropped := noCapability != nil; dropped != foreign {
+			t.Errorf("foreign %v: reading the capability: %v", foreign, noCapability)
+		}
+		if dropped := noDevice != nil; dropped != foreign {
+			t.Errorf("foreign %v: looking for the device: %v", foreign, noDevice)
 		}
 	}
 }
@@ -280,10 +286,17 @@ func TestExpiry(t *testing.T) {
 func TestIsLost(t *testing.T) {
 	b := newBed(t)
 	b.no(b.NoteSaved("shop", b.path))
-	present := b.IsLost("shop", b.path)
+	if b.IsLost("shop", b.path) {
+		t.Error("a directory that exists counts as lost")
+	}
 	b.no(os.RemoveAll(b.path))
-	got := []bool{present, b.IsLost("shop", b.path), b.IsLost("other", b.path), b.IsLost("shop", b.path+"2")}
-	if want := []bool{false, true, false, false}; !slices.Equal(got, want) {
-		t.Errorf("present, missing, for another namespace, never saved: got %v, want %v", got, want)
+	if !b.IsLost("shop", b.path) {
+		t.Error("a missing directory with a backup does not count as lost")
+	}
+	if b.IsLost("other", b.path) {
+		t.Error("the directory counts as lost for another namespace")
+	}
+	if b.IsLost("shop", b.path+"2") {
+		t.Error("a directory without a backup counts as lost")
 	}
 }
