@@ -240,6 +240,7 @@ func (r *restoring) carryOut(ctx context.Context, request *wherryv1.RestoreAppli
 	call := func(ctx context.Context, f *follower) error {
 		request.RequestId = f.requestID
 		request.FollowOnly = f.stored || plan.GetRunning()
+		f.report.Show("checking the restore point")
 		stream, err := r.client.RestoreApplication(ctx, request)
 		return receiveAll(stream, err, func(resp *wherryv1.RestoreApplicationResponse) error {
 			f.show(resp.GetProgress(), true)

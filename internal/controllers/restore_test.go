@@ -138,6 +138,15 @@ func TestRestoreStops(t *testing.T) {
 		w.restore(points.LastBackup).ends(w.run, "")
 		w.wantRunning("1")
 	})
+	run("a backup that is too large to be read beforehand fails", func(w *shopCluster) {
+		w.backups.Endless = "00000002"
+		w.damaged = "b"
+		w.restore(points.LastBackup).ends(w.run, "each claim keeps its present data: claim b: a pack is damaged.")
+		w.wantRunning("2")
+		w.damaged = ""
+		w.restore(points.LastBackup).ends(w.run, "")
+		w.wantRunning("1")
+	})
 	run("a person accepts the mixed data", func(w *shopCluster) {
 		w.damaged = "b"
 		w.restore(points.LastBackup).ends(w.run, "failed halfway")

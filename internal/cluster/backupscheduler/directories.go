@@ -1,7 +1,6 @@
 package backupscheduler
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -18,7 +17,6 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
-	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
 // register stores the series of a directory, so that its backups go on while no pod exists.
@@ -45,7 +43,7 @@ func directoryRestores(v view) (due []directoryRestore) {
 				continue
 			}
 			for i, step := range r.Plan.Steps {
-				if step.Directory != nil && !step.Ended() {
+				if step.Directory != nil && !step.Ended() && r.Plan.MayBegin(step) {
 					due = append(due, directoryRestore{Step: step, view: v, namespace: stored.Name, restore: r.ID, index: i})
 				}
 			}
@@ -179,7 +177,14 @@ func (r *recovery) recoverDirectory(ctx context.Context, lost backupcatalog.Lost
 	if err != nil && !errors.Is(err, apierr.ErrNotFound) {
 		return err
 	}
-	restore := r.restoreOf(e, c, node)
+	plan, err := r.plan(ctx, e, c, node)
+	if err != nil {
+		return err
+	}
+	if c.source == nil {
+		plan.Steps[0].Failure = errNoSuchBackup.Error()
+	}
+	restore := r.restoreOf(plan)
 	return restorerecord.Change(ctx, r.Store, lost.Namespace, false, func(log *restorerecord.Log) error {
 		if r.hasRestore(log, e) {
 			return nil
@@ -207,7 +212,7 @@ func (r *recovery) successorFor(e *backupcatalog.Entry) string {
 	if len(r.usable) == 1 && len(r.awaited) == 0 {
 		return r.usable[0].Name
 	}
-	successor := r.placer.successors[e.Node]
+	successor := r.successors[e.Node]
 	hasGoneThere := func(claim *backupcatalog.Entry) bool {
 		return claim.Current() && claim.Namespace() == e.Namespace() && claim.Node == successor
 	}
@@ -218,21 +223,13 @@ func (r *recovery) successorFor(e *backupcatalog.Entry) string {
 }
 
 // restoreOf returns a restore that fills a missing or empty directory. It stops no pod, replaces no data, and keeps its fence if it fails.
-func (r *recovery) restoreOf(e *backupcatalog.Entry, c choice, node string) restorerecord.Restore {
-	step := restorerecord.Step{
-		Directory: &restorerecord.Directory{Path: e.Directory.Path, Mount: e.Directory.Mount},
-		Copy:      cmp.Or(c.source, e).Copy(c.generation),
-		Target:    transfers.Target{Node: node},
-	}
-	if c.source == nil {
-		step.Failure = errNoSuchBackup.Error()
-	}
+func (r *recovery) restoreOf(plan restorerecord.Plan) restorerecord.Restore {
 	restore := restorerecord.Restore{
 		ID:    restorerecord.NewID(),
 		User:  r.Self,
 		Line:  r.Rewound(r.snap),
 		Began: r.now,
-		Plan:  restorerecord.Plan{NamespaceUID: e.NamespaceUID, Steps: []restorerecord.Step{step}},
+		Plan:  plan,
 		Mixed: true,
 	}
 	restore.Enter(restorerecord.Transferring, r.now)

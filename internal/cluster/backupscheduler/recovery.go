@@ -16,6 +16,8 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/record"
+	"github.com/wherry-project/wherry/internal/cluster/restoreplan"
+	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -26,7 +28,8 @@ type recovery struct {
 	view
 	// usable are the ready nodes. awaited are the nodes of the backup that have not connected since.
 	usable, awaited []*corev1.Node
-	placer          *placer
+	// successors maps lost nodes to the nodes that get their data, which pods may need together.
+	successors map[string]string
 }
 
 // recover takes the next steps of the recovery. It returns nil only when the recovery is complete.
@@ -82,7 +85,7 @@ func newRecovery(v view) (*recovery, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &recovery{view: v}
+	r := &recovery{view: v, successors: map[string]string{}}
 	for _, n := range nodes {
 		_, connected := v.LastHeartbeat(n.Name)
 		switch {
@@ -92,7 +95,12 @@ func newRecovery(v view) (*recovery, error) {
 			r.usable = append(r.usable, n)
 		}
 	}
-	r.placer = newPlacer(v, r.usable)
+	for _, e := range v.Claims() {
+		stored, _, err := record.Read[backupcatalog.Series](v.snap, v.Key(e.Name))
+		if err == nil && stored.Node != e.Node { // placed by an earlier step
+			r.successors[stored.Node] = e.Node
+		}
+	}
 	return r, nil
 }
 
@@ -139,7 +147,7 @@ func (r *recovery) recoverVolume(ctx context.Context, e *backupcatalog.Entry) er
 	if claims.HoldOf(e.Volume).Unsettled() {
 		return errWaiting // another node may have newer data than the backup
 	}
-	replication, replicated := claims.ReplicationOf(e.Volume)
+	replication, _ := claims.ReplicationOf(e.Volume)
 	if slices.ContainsFunc(replication.Nodes(), func(node string) bool { return replication.Awaits(node) && r.hasNode(node) }) {
 		return errWaiting // that node may know of a later primary
 	}
@@ -147,16 +155,7 @@ func (r *recovery) recoverVolume(ctx context.Context, e *backupcatalog.Entry) er
 		if has, err := r.secondaryHasData(ctx, e, replication); has || err != nil {
 			return err
 		}
-		successor := r.placer.place(e)
-		if successor == "" && replicated {
-			return fmt.Errorf("node %s is gone, and no other node has %s free and can hold replicated volumes: join another node, "+
-				"and run `wherry doctor` there", e.Node, e.Volume.Spec.Capacity.Storage())
-		}
-		if successor == "" {
-			return fmt.Errorf("node %s is gone, and no other node has %s free: join another node",
-				e.Node, e.Volume.Spec.Capacity.Storage())
-		}
-		return r.requestRestore(ctx, e, successor)
+		return r.requestRestore(ctx, e)
 	}
 	if !r.isUsable(e.Node) {
 		return errWaiting
@@ -170,7 +169,7 @@ func (r *recovery) recoverVolume(ctx context.Context, e *backupcatalog.Entry) er
 	if has, err := r.secondaryHasData(ctx, e, replication); has || err != nil {
 		return err
 	}
-	return r.requestRestore(ctx, e, e.Node)
+	return r.requestRestore(ctx, e)
 }
 
 func (r *recovery) isUsable(node string) bool {
@@ -201,33 +200,61 @@ func (r *recovery) hasData(ctx context.Context, e *backupcatalog.Entry, node str
 	return r.Transport.HasData(ctx, node, claims.Handle(e.Volume))
 }
 
-// requestRestore marks a volume to be restored on a node from its newest backup. An unused volume without
-// backups only moves there.
-func (r *recovery) requestRestore(ctx context.Context, e *backupcatalog.Entry, node string) error {
+// requestRestore marks a volume to be restored from its newest backup. An unused volume without backups only leaves its lost node.
+func (r *recovery) requestRestore(ctx context.Context, e *backupcatalog.Entry) error {
 	c, err := r.chooseFor(ctx, e)
-	request := claims.Transfer{Kind: claims.Move}
 	switch {
 	case err == nil:
-		request = claims.Transfer{Kind: claims.Restore, Series: c.source.Name, Snapshot: c.generation.ID}
 	case !errors.Is(err, apierr.ErrNotFound):
 		return err
-	case node == e.Node || !r.unused(e.Volume):
+	case r.hasNode(e.Node) || !r.unused(e.Volume):
 		r.Event(e.Claim, corev1.EventTypeWarning, "RestoreFailed",
 			"the volume has no backup: delete the claim and its pods to begin with an empty volume, "+
 				"or use `wherry restore` or `wherry volume import`")
 		return nil
 	}
+
+	plan, err := r.plan(ctx, e, c, r.successors[e.Node])
+	if err != nil {
+		return fmt.Errorf("node %s has lost the data: %w; join another node", e.Node, err)
+	}
+	step := plan.Steps[0]
 	var volume *corev1.PersistentVolume
-	if request.Kind == claims.Move && claims.Replicated(e.Volume) { // there are no data to hand over
-		volume, err = claims.Forced(e.Volume, node)
-	} else {
-		volume, err = claims.Begin(e.Volume, node, request)
+	switch {
+	case c.source != nil:
+		volume, err = claims.Begin(e.Volume, step.Target.Node, step.Request)
+	case claims.Replicated(e.Volume): // there are no data to hand over
+		volume, err = claims.Forced(e.Volume, step.Target.Node)
+	default:
+		volume, err = claims.Begin(e.Volume, step.Target.Node, claims.Transfer{Kind: claims.Move})
 	}
 	if err != nil {
 		return err
 	}
+	r.successors[e.Node] = cmp.Or(r.successors[e.Node], step.Target.Node)
 	_, err = r.Writer.Update(ctx, volume)
 	return err
+}
+
+// plan plans the return of a series' data, and records an Event for each warning. See restoreplan.Loss for node.
+func (r *recovery) plan(ctx context.Context, e *backupcatalog.Entry, c choice, node string) (restorerecord.Plan, error) {
+	latest, err := r.Store.Snapshot(ctx, store.At{Level: store.Linearizable}) // has the volumes that this step has placed
+	if err != nil {
+		return restorerecord.Plan{}, err
+	}
+	lost := restoreplan.Loss{Copy: e.Copy(c.generation), Node: node}
+	lost.Copy.Handle = cmp.Or(c.source, e).Name
+	if e.Directory != nil {
+		lost.Mount = e.Directory.Mount
+	}
+	for _, n := range r.awaited {
+		lost.Absent = append(lost.Absent, n.Name)
+	}
+	plan, err := restoreplan.Recover(ctx, latest, lost)
+	for _, warning := range plan.Warnings {
+		r.Event(eventObject(e), corev1.EventTypeWarning, "RestoreWarning", warning)
+	}
+	return plan, err
 }
 
 // chooseFor returns the backup to recover, and records an Event for each suspicion.

@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -382,4 +383,43 @@ func TestBackupsOfOneOccasion(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestRecoveryConsidersThePods(t *testing.T) {
+	for _, tt := range []struct {
+		name    string
+		arrange func(*bed)
+	}{
+		{"the largest node has a taint", func(b *bed) {
+			b.addNode("n3", "20Gi")
+			b.changeNode("n3", func(n *corev1.Node) {
+				n.Spec.Taints = []corev1.Taint{{Key: "gpu", Effect: corev1.TaintEffectNoSchedule}}
+			})
+		}},
+		{"the largest node has not connected yet", func(b *bed) { b.down["n3"] = true }},
+	} {
+		run(t, tt.name, func(b *bed) {
+			b.addNode("n3", "20Gi")
+			b.addPod(corev1.PodRunning, "a", "b")
+			first, second := beforeDisaster(b)
+			b.no(b.restoreControlPlane(time.Time{}))
+			b.delete("nodes", "", "n1")
+			b.changePods(func(p *corev1.Pod) { p.Spec.NodeName = "" })
+			b.addNode("n2", "10Gi")
+			tt.arrange(b)
+			b.lead()
+			pass(3 * time.Minute)
+			b.equal("data", b.read(first)+" "+b.read(second), "n2:a2 n2:b1")
+		})
+	}
+}
+
+func (b *bed) changePods(change func(*corev1.Pod)) {
+	pods, err := store.List[*corev1.Pod](b.snapshot(), "pods", shop)
+	b.no(err)
+	for _, pod := range pods {
+		pod = pod.DeepCopy()
+		change(pod)
+		b.put("pods", pod)
+	}
 }

@@ -150,7 +150,7 @@ func (s *Server) findOrBegin(
 		return nil, transfers.Refuse(transfers.Busy, "the plan has changed meanwhile, and nothing was restored: repeat the command")
 	}
 	if !r.GetValidateOnly() {
-		if err := s.verify(ctx, request.Namespace, wanted.Plan); err != nil {
+		if err := s.verify(ctx, request.Namespace, &wanted.Plan); err != nil {
 			return nil, err
 		}
 	}

@@ -177,13 +177,16 @@ func TestCancelRestore(t *testing.T) {
 }
 
 func TestBackupsAreReadBeforeAnyIsRestored(t *testing.T) {
-	runWithData(t, "a damaged backup is refused, and a large one is not awaited", func(b *bed) {
+	runWithData(t, "a damaged backup is refused, and only the largest is not awaited", func(b *bed) {
 		b.live(bound("logs", "l"), backup("data", "logs"))
 		r := requestFor(points.LastBackup)
 		r.Subject = nil
 		b.backups.Damaged = "00000002"
 		b.refuses(r, "of claim logs is damaged")
+		b.backups.Damaged = ""
 		b.backups.Endless = "00000001"
+		b.refuses(r, "of claim data is damaged or out of reach")
+		b.backups.Endless = "00000002"
 		b.accepts(r)
 	})
 }

@@ -94,8 +94,12 @@ func planBackup(ctx context.Context, p *planner, step *restorerecord.Step) error
 	if step.Target, err = p.ops.Target(ctx, want, p.Node, preferred); err != nil {
 		return err
 	}
-	step.Request = claims.Transfer{Kind: claims.Restore, Series: found.Series.Name, Snapshot: c.ID}
+	step.Request = restoreRequest(found.Series.Copy(found.Generation))
 	return step.Target.Fit(c.Bytes)
+}
+
+func restoreRequest(backup points.Copy) claims.Transfer {
+	return claims.Transfer{Kind: claims.Restore, Series: backup.Handle, Snapshot: backup.ID}
 }
 
 // successorOf returns the node of a backup or, if that was removed, the node to which another claim of the backup's point has gone

@@ -128,7 +128,7 @@ func refusesSnapshots(ctx context.Context, c Cluster, r Request, point points.Po
 	return err != nil
 }
 
-func makePlan(ctx context.Context, c Cluster, r Request) (restorerecord.Plan, error) {
+func newPlanner(ctx context.Context, c Cluster, r Request) *planner {
 	p := &planner{Cluster: c, Request: r, future: &future{Objects: c.API, state: c.State, planned: map[api.Key]api.Object{}}}
 	p.plan.NamespaceUID = c.History.Namespace
 	p.ops = &transfers.Client{Objects: p.future, Nodes: c.Nodes, Namespace: r.Namespace, Report: warnings{&p.plan}, ValidateOnly: true}
@@ -136,6 +136,11 @@ func makePlan(ctx context.Context, c Cluster, r Request) (restorerecord.Plan, er
 		all, _, err := p.ops.Deleted(ctx, "", "")
 		return all, err
 	})
+	return p
+}
+
+func makePlan(ctx context.Context, c Cluster, r Request) (restorerecord.Plan, error) {
+	p := newPlanner(ctx, c, r)
 	if err := p.make(ctx); err != nil {
 		return restorerecord.Plan{}, err
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -24,8 +25,7 @@ func (a *attempt) transfer(ctx context.Context) error {
 	var problems error
 	var failures []string
 	ended := true
-	for i := range a.Plan.Steps {
-		step := &a.Plan.Steps[i]
+	for _, step := range dueSteps(a.Plan) {
 		if err := a.follow(ctx, step); err != nil {
 			problems = errors.Join(problems, fmt.Errorf("%s: %w", hostdirs.Describe(step.Name()), err))
 		}
@@ -43,10 +43,32 @@ func (a *attempt) transfer(ctx context.Context) error {
 		return problems
 	case len(failures) > 0:
 		a.end(restorerecord.Failed, strings.Join(failures, "; "))
+		skipRemaining(a.Plan)
+	case slices.ContainsFunc(a.Plan.Steps, func(step restorerecord.Step) bool { return !step.Done }): // their turn has come
 	default:
 		a.enter(restorerecord.Writing)
 	}
 	return nil
+}
+
+// dueSteps returns the steps that may have begun.
+func dueSteps(plan restorerecord.Plan) (due []*restorerecord.Step) {
+	for i, step := range plan.Steps {
+		if plan.MayBegin(step) {
+			due = append(due, &plan.Steps[i])
+		}
+	}
+	return due
+}
+
+// skipRemaining ends the steps whose turn has not come. They have replaced nothing.
+func skipRemaining(plan restorerecord.Plan) {
+	for i, step := range plan.Steps {
+		if !step.Ended() {
+			plan.Steps[i].Failure = "not attempted"
+			plan.Steps[i].Replaced = ""
+		}
+	}
 }
 
 // follow requests the transfer of a step, or notes its result. It returns the problem that delays the transfer.

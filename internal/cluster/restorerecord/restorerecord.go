@@ -74,6 +74,8 @@ type Step struct {
 	Target  transfers.Target `json:"target"`
 	Request claims.Transfer  `json:"request,omitzero"`
 
+	// Unread means that the backup was too large to be read beforehand. At most one step has it.
+	Unread bool `json:"unread,omitempty"`
 	// Replaced is the stamp of the claim's former data, by which the catalog recognizes them in the trash.
 	Replaced string `json:"replaced,omitempty"`
 	// Interim is the moment of the former data if a failed restore has brought them. They are then not what an undo returns to.
@@ -120,6 +122,11 @@ func (p Plan) Names() []string {
 		names = append(names, step.Name())
 	}
 	return names
+}
+
+// MayBegin reports whether it is the turn of a step. An unread backup returns first and alone, so that its damage changes nothing.
+func (p Plan) MayBegin(step Step) bool {
+	return step.Unread || !slices.ContainsFunc(p.Steps, func(other Step) bool { return other.Unread && !other.Done })
 }
 
 // Returning returns the existing objects that must be as in the point when the restore ends.

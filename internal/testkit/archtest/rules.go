@@ -138,10 +138,11 @@ func Wherry() Rules {
 			routecompiler/view cluster/savedobjects reconcile/workload setup/doctor`,
 			`cluster/backupcatalog`,
 			`cluster/restorerecord`,
+			`cluster/restoreplan`,
 			// Components.
 			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed dispatch/routelist ingress scheduler
 			kubeapi/discovery kubeapi/openapi kubeapi/render kubeapi/streaming
-			cluster/backupscheduler cluster/restoreplan node/backupworker node/kubelethttp node/netview node/nodelink node/replicaworker
+			cluster/backupscheduler node/backupworker node/kubelethttp node/netview node/nodelink node/replicaworker
 			cli/bugreport cli/compose/translate cli/definitions cli/upgrade cluster/diagnose health/problems setup testbed ui`,
 			// Parts of the assemblies.
 			`cli/compose/deploy cluster/history cluster/member cluster/peers cluster/restorer health/alerts health/imageupdates

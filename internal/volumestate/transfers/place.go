@@ -114,9 +114,9 @@ func (c *Client) CheckNode(ctx context.Context, name string, need Demand) error 
 	return need.Check(n, used[name])
 }
 
-// place returns the node for a new volume of a claim: given if it is set, else the node of the other claims of the same pods, else
+// Place returns the node for a new volume of a claim: given if it is set, else the node of the other claims of the same pods, else
 // preferred, else the node with the most free space. If no node suits the whole pod, the data still get a node, with a warning.
-func (c *Client) place(ctx context.Context, claim, given, preferred string, need Demand) (string, error) {
+func (c *Client) Place(ctx context.Context, claim, given, preferred string, need Demand) (string, error) {
 	if given != "" {
 		return given, c.CheckNode(ctx, given, need)
 	}
