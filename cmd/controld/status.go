@@ -27,6 +27,7 @@ func (d *controld) newStatus() *health.Server {
 		Routes:       d.routes.Compiled,
 		Members:      d.memberRoles,
 		CheckRestore: d.newHistory().CheckRestore,
+		Self:         backupUser(),
 		Ask: func(ctx context.Context, address string) (*internalv1.VersionResponse, error) {
 			if address == d.address {
 				return d.cluster.OwnVersion(), nil

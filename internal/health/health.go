@@ -48,6 +48,8 @@ type Server struct {
 	Routes func(*store.Snapshot) (ingresses.Result, error)
 	// CheckRestore returns why the restore of an administrator would be refused (history.Server.CheckRestore).
 	CheckRestore func(context.Context, api.User, restoreplan.Request) error
+	// Self is the administrator for whom the remedies in alerts are checked.
+	Self api.User
 	// Members returns the members' names, addresses and roles.
 	Members func() []problems.Member
 	// Ask lets the member at an address describe itself.
@@ -79,7 +81,14 @@ func (s *Server) Run(ctx context.Context) error {
 
 // Alerts returns the sender of alerts.
 func (s *Server) Alerts() alerts.Sender {
-	return alerts.Sender{Store: s.Store, Find: s.find, Weekly: imagesNote, Dial: outbound.Dialer().DialContext, Log: s.Log}
+	return alerts.Sender{
+		Store:  s.Store,
+		Find:   s.find,
+		Plan:   s.plannerFor(s.Self),
+		Weekly: imagesNote,
+		Dial:   outbound.Dialer().DialContext,
+		Log:    s.Log,
+	}
 }
 
 // TestAlerts implements wherryv1.StatusServer. The caller needs the right to add receivers.

@@ -33,6 +33,10 @@ func (s *Server) planner(ctx context.Context) problems.Planner {
 	if err != nil || user.Constraint != "" || s.Authorize(user, restorerecord.Everything, "*") != nil {
 		return nil
 	}
+	return s.plannerFor(user)
+}
+
+func (s *Server) plannerFor(user api.User) problems.Planner {
 	return func(ctx context.Context, r problems.Restore) error {
 		request := restoreplan.Request{Namespace: r.Subject.Namespace, Subject: r.Subject, Point: r.Point, Node: r.Node}
 		return s.CheckRestore(ctx, user, request)

@@ -1,11 +1,16 @@
 package health_test
 
 import (
+	"fmt"
+	"strings"
+	"testing"
 	"time"
 
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
@@ -66,4 +71,38 @@ func directoryScenarios() []scenario {
 			},
 		},
 	}
+}
+
+func TestEmptiedDirectoryIsNoted(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, "")
+		pass(10 * time.Second)
+		c.apply(filesApp("1"))
+		withBackups(c)
+		saved := func(ago time.Duration, bytes int64) backupcatalog.Generation {
+			return backupcatalog.Generation{ID: "00000001", Time: time.Now().Add(-ago), Bytes: bytes, Consistent: true}
+		}
+		type backups = []backupcatalog.Generation
+		for _, tt := range []struct {
+			name, node string
+			backups    backups
+			want       string
+		}{
+			{"the same size", "n1", backups{saved(time.Hour, 1000), saved(0, 900)}, ""},
+			{"emptied", "n1", backups{saved(time.Hour, 1000), saved(0, 10)}, "it has shrunk"},
+			{"emptied long ago", "n1", backups{saved(200*time.Hour, 1000), saved(0, 10)}, ""},
+			{"a reinstalled node", "n1", backups{saved(48*time.Hour, 1000)}, "joined the cluster anew"},
+			{"another node", "n3", backups{saved(48*time.Hour, 1000)}, "on another node"},
+		} {
+			c.changeDirectory(func(s *backupcatalog.Series) {
+				s.Node = tt.node
+				s.Generations = tt.backups
+			})
+			pass(time.Second)
+			got := fmt.Sprint(must(c.status.GetStatus(t.Context(), &wherryv1.GetStatusRequest{})).GetNotes())
+			if strings.Contains(got, "DirectoryEmptied") != (tt.want != "") || !strings.Contains(got, tt.want) {
+				t.Errorf("%s: got the notes %s, want %q", tt.name, got, tt.want)
+			}
+		}
+	})
 }

@@ -34,6 +34,8 @@ type Sender struct {
 	Store store.Store
 	// Find returns the current problems, and how long the search took.
 	Find func(context.Context) (*problems.Report, time.Duration, error)
+	// Plan checks the restores that remedies begin.
+	Plan problems.Planner
 	// Weekly returns a note, or nil if there is nothing to say. It is not called for a week after a note.
 	Weekly func(*store.Snapshot) (*Change, error)
 	// Dial connects to a receiver.

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/cluster/record"
@@ -60,7 +61,7 @@ func (t *term) step(ctx context.Context) (time.Duration, error) {
 		if err != nil || found.NoLeader || ctx.Err() != nil {
 			return wait, err
 		}
-		t.state.observe(found, grace, time.Now().Round(0))
+		t.state.observe(found, grace, time.Now().Round(0), func(due []*wherryv1.Problem) { found.CheckRestores(ctx, due, t.Plan) })
 		t.addWeeklyNote(snap)
 		wait = max(wait, min(1000*took, heartbeatEvery, grace)) // a thousandth of a processor
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/health/problems"
@@ -42,17 +43,30 @@ func idOf(f *problems.Finding) string {
 	return f.Key.String() + " " + string(f.Aspect)
 }
 
-// observe compares the current problems with the tracked problems, and appends the changes that are due.
-func (s *State) observe(found *problems.Report, grace time.Duration, now time.Time) {
+// observe compares the current problems with the tracked problems, and appends the changes that are due. check may change the
+// remedies of the problems that are about to be announced.
+func (s *State) observe(found *problems.Report, grace time.Duration, now time.Time, check func([]*wherryv1.Problem)) {
 	current := found.Problems(problems.Everything, "")
 	s.track(current)
 	present := map[string]bool{}
+	var due []*tracked
+	var described []*wherryv1.Problem
 	for _, p := range current {
 		id := idOf(p.Root)
 		present[id] = true
-		if t := s.Problems[id]; t != nil {
-			s.observePresent(t, p, grace, now)
+		t := s.Problems[id]
+		if t == nil {
+			continue
 		}
+		t.observePresent(now)
+		if t.isDue(p, grace, now) && !slices.Contains(due, t) {
+			due = append(due, t)
+			described = append(described, p.Problem)
+		}
+	}
+	check(described)
+	for i, t := range due {
+		s.announce(t, described[i])
 	}
 	// A problem that people know of has not ended if it is now a consequence, or if its pods only start anew.
 	for _, f := range found.Findings {
@@ -89,8 +103,7 @@ func (s *State) track(current []problems.Problem) {
 	}
 }
 
-// observePresent announces a problem once it has been present for the grace period in total.
-func (s *State) observePresent(t *tracked, p problems.Problem, grace time.Duration, now time.Time) {
+func (t *tracked) observePresent(now time.Time) {
 	clockWentBack := t.Changed.After(now)
 	if !t.Present || clockWentBack {
 		t.Present = true
@@ -99,12 +112,17 @@ func (s *State) observePresent(t *tracked, p problems.Problem, grace time.Durati
 			t.Alert.Returns++
 		}
 	}
+}
+
+// isDue reports whether a problem has yet to be announced, and has been present for the grace period in total.
+func (t *tracked) isDue(p problems.Problem, grace time.Duration, now time.Time) bool {
 	if p.Root.Routine {
 		grace *= routineFactor
 	}
-	if t.Alert != nil || t.Lasted+now.Sub(t.Changed) < grace {
-		return
-	}
+	return t.Alert == nil && t.Lasted+now.Sub(t.Changed) >= grace
+}
+
+func (s *State) announce(t *tracked, p *wherryv1.Problem) {
 	t.Alert = &Change{
 		Object:   report.Name(p.Object),
 		Severity: report.Severity(p.Severity),
@@ -113,7 +131,7 @@ func (s *State) observePresent(t *tracked, p problems.Problem, grace time.Durati
 		Cause:    p.Cause,
 	}
 	beginning := *t.Alert
-	beginning.Affects = report.Affected(p.Problem)
+	beginning.Affects = report.Affected(p)
 	beginning.Advice = p.Advice
 	beginning.Remedy = report.Command(p.Remedy)
 	s.append(beginning)

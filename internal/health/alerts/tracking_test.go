@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/health/problems"
 )
@@ -70,7 +71,7 @@ func TestObserve(t *testing.T) {
 			minute := 0
 			for _, p := range tt.phases {
 				for range p.minutes {
-					s.observe(p.found, testGrace, noon.Add(time.Duration(minute)*time.Minute))
+					s.observe(p.found, testGrace, noon.Add(time.Duration(minute)*time.Minute), unchecked)
 					for _, c := range s.Changes[len(got):] {
 						verb := "begins"
 						if c.Resolved {
@@ -108,8 +109,8 @@ func TestTrackedProblemsAreLimited(t *testing.T) {
 			found.Findings = append(found.Findings, node)
 			s := State{Problems: map[string]*tracked{}}
 
-			s.observe(found, testGrace, noon)
-			s.observe(found, testGrace, noon.Add(testGrace))
+			s.observe(found, testGrace, noon, unchecked)
+			s.observe(found, testGrace, noon.Add(testGrace), unchecked)
 
 			if s.Problems[idOf(node)] == nil {
 				t.Error("the problem of a node is not tracked")
@@ -128,9 +129,27 @@ func TestClockThatWentBackDelaysNoAlert(t *testing.T) {
 	found := reportOf(finding("a", "p"))
 	s := State{Problems: map[string]*tracked{}}
 	for _, now := range []time.Time{noon.AddDate(1, 0, 0), noon, noon.Add(testGrace)} {
-		s.observe(found, testGrace, now)
+		s.observe(found, testGrace, now, unchecked)
 	}
 	if s.Count != 1 {
 		t.Errorf("%d changes after the grace period, want 1", s.Count)
+	}
+}
+
+func unchecked([]*wherryv1.Problem) {}
+
+func TestRemedyIsCheckedOnceBeforeItsAlert(t *testing.T) {
+	s := State{Problems: map[string]*tracked{}}
+	checks := 0
+	for i := range time.Duration(3) {
+		s.observe(reportOf(finding("a", "p")), testGrace, noon.Add(i*testGrace), func(due []*wherryv1.Problem) {
+			for _, p := range due {
+				p.Advice = "refused"
+				checks++
+			}
+		})
+	}
+	if checks != 1 || len(s.Changes) != 1 || s.Changes[0].Advice != "refused" {
+		t.Errorf("%d checks, and the changes %+v; want one change with the advice of one check", checks, s.Changes)
 	}
 }

@@ -1,9 +1,12 @@
 package problems
 
 import (
+	"fmt"
 	"slices"
 	"strings"
+	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -11,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/settings"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
@@ -141,4 +145,48 @@ func (r *Report) DirectoriesAt(named api.Key) (keys []api.Key) {
 	}
 	slices.SortFunc(keys, func(a, b api.Key) int { return strings.Compare(a.Name, b.Name) })
 	return keys
+}
+
+// lossNotedFor is how long after the last backup with a directory's files their possible loss is noted.
+const lossNotedFor = 7 * 24 * time.Hour
+
+// noteEmptiedDirectory notes that pods may run without files that a backup has. Only a person knows whether that is intended.
+func noteEmptiedDirectory(s *search, key api.Key, e *backupcatalog.Entry) {
+	if !e.Named || len(e.Generations) == 0 || len(s.fences[key.Namespace]) > 0 {
+		return
+	}
+	fuller, why := fullerBackup(s, e)
+	if fuller.Bytes == 0 || s.now.Sub(fuller.Time) > lossNotedFor || wasRestoredSince(s, e, fuller.Time) {
+		return
+	}
+	cause := fmt.Sprintf("%s, so it may lack files of backup %s, which has %s", why, fuller.ID, claims.FormatSize(fuller.Bytes))
+	f := s.add(newNote(key, aspectPredecessor, "DirectoryEmptied", cause))
+	f.suggest("If files are missing, restore one of the points", listPoints(key.Namespace))
+}
+
+// fullerBackup returns a backup that probably has more files than the pods see, and the reason; or zero.
+func fullerBackup(s *search, e *backupcatalog.Entry) (_ backupcatalog.Generation, why string) {
+	newest := e.Generations[len(e.Generations)-1]
+	isLater := func(pod *corev1.Pod) bool { return pod.CreationTimestamp.After(newest.Time) }
+	switch {
+	case len(e.LocalPods()) == 0 && slices.ContainsFunc(e.Pods, isLater):
+		return newest, "its pods now run on another node"
+	case !e.Current():
+		return backupcatalog.Generation{}, ""
+	case metadataOf(s.snap, nodeKey(e.Node)).GetCreationTimestamp().After(newest.Time):
+		return newest, "its node has joined the cluster anew"
+	default:
+		larger, _ := e.FarLarger(newest)
+		return larger, "it has shrunk to " + claims.FormatSize(newest.Bytes)
+	}
+}
+
+func wasRestoredSince(s *search, e *backupcatalog.Entry, t time.Time) bool {
+	log, _ := restorerecord.Load(s.snap, e.Namespace()) // checkRestores reports the error
+	inPlace := func(step restorerecord.Step) bool {
+		return step.Done && step.Directory != nil && step.Directory.Path == e.Directory.Path
+	}
+	return log.Find(func(r *restorerecord.Restore) bool {
+		return r.Began.After(t) && slices.ContainsFunc(r.Plan.Steps, inPlace)
+	}) != nil
 }
