@@ -17,6 +17,7 @@ table='
 demo       |                             | the demo of the README
 package    |                             | the packages for all architectures
 release    | ARCH=                       | two releases with equal bytes; install.sh, upgrades and forgeries with apt, dnf and neither
+race       |                             | the race detector also on the tests of whole members and clusters
 fuzz       | FUZZTIME=10s RUN=           | each fuzz target in turn
 seeds      | MINUTES=30 SEED=            | the random walks of the controllers, with consecutive seeds from SEED or from a random one
 chaos      | ROUNDS=200 SEED=            | faults in the Raft cluster, under checked clients
@@ -81,6 +82,10 @@ suite_release() {
 	$MAKE deps-test deps-release .cache/tools/nfpm .cache/release-root.tar
 	scripts/test-releases.sh "$cache/releases"
 	WHERRY_RELEASES=$cache/releases WHERRY_HOST_ROOT=$cache/release-root.tar gotest 60m '^TestRelease$' ./e2e/systemd
+}
+
+suite_race() {
+	$MAKE test-race
 }
 
 suite_fuzz() {
