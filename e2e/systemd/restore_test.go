@@ -7,6 +7,12 @@ import (
 	"testing"
 )
 
+// albumFile is a Compose project with a named volume and a directory.
+const albumFile = `
+services:
+  app: {image: "` + image + `", restart: always, stop_grace_period: 1s, command: sleep 100000, volumes: ["rows:/rows", "./data:/data"]}
+volumes: {rows: {}}`
+
 // TestOffsiteCreate brings a cluster back on blank machines, with one command on each.
 func TestOffsiteCreate(t *testing.T) {
 	if os.Getenv("WHERRY_OFFSITE") == "" {
@@ -30,12 +36,16 @@ func TestOffsiteCreate(t *testing.T) {
 	}
 	create("")
 	h1.await("wherry apply -f /mnt/counter.yaml; wherry exec counter -- sh -c 'echo saved >/data/file'")
+	h1.run("mkdir -p /srv/album/data; cd /srv/album; echo '" + albumFile + "' >compose.yaml; wherry compose up -d --size 16Mi")
+	h1.await("wherry compose -p album exec -T app sh -c 'echo row >/rows/1; echo photo >/data/1'")
 	t.Log(h1.run("mkdir /srv/usb; wherry backup configure h1:/srv/usb --passphrase-file - <<<secret; wherry backup now; wherry backup drill"))
 	for _, h := range hosts {
 		h.run("PURGE=all /mnt/tree/install.sh uninstall; [[ ! -e /var/lib/wherry && ! -e /etc/wherry ]]")
 	}
-	h1.run("mv /srv/usb /srv/elsewhere")
+	h1.run("mv /srv/usb /srv/elsewhere; rm -r /srv/album")
 	create("--restore /srv/elsewhere --passphrase-file - <<<secret")
 	h1.await("wherry exec counter -- grep saved /data/file")
+	h1.await("wherry compose -p album exec -T app sh -c 'grep row /rows/1 && grep photo /data/1'")
+	h1.run("cd /srv/album; grep photo data/1; wherry compose -p album restore; grep rows restored-*/compose.yaml")
 	t.Log(h1.await("wherry backup now; wherry backup list"))
 }
