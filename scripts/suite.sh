@@ -29,7 +29,7 @@ sweep      | MINUTES=30 SEED= ACTIONS= SHRINK=10 STRICT= | one action of the wal
 rollout    | ROLLOUTS=20 RATE=2000       | rolling updates under load, also behind an Ingress: no request may fail
 healing    |                             | on a quiet machine: an address moves within 3 s, and pods are replaced within 20 s
 members    | RUN=^TestMembers            | a member with lead: last over ten kills of the leader; a standby takes over, and its voter returns
-backup     | RUN=^TestOffsite            | PostgreSQL to S3 and back to blank machines; faults during backups and restores; each way back; a move
+backup     | RUN=^TestOffsite            | PostgreSQL to S3 and back to blank machines; faults during backups and restores; each way back; a move; RUN=TestSpeed measures
 snapshots  | RUN=                        | snapshots of PostgreSQL under load on ext4 and XFS; lost states and nodes; the snapshot tests of Kubernetes
 compose    | RUN=^TestCompose            | Compose files: PostgreSQL over reboots and restores, killed commands, networks; the speed of up
 status     | RUN=                        | alerts over a power cut and a change of leader; remedies for volumes; the web page in Chromium

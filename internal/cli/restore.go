@@ -240,7 +240,9 @@ func (r *restoring) carryOut(ctx context.Context, request *wherryv1.RestoreAppli
 	call := func(ctx context.Context, f *follower) error {
 		request.RequestId = f.requestID
 		request.FollowOnly = f.stored || plan.GetRunning()
-		f.report.Show("checking the restore point")
+		if !request.GetFollowOnly() {
+			f.report.Show("checking the point; the restore has not begun yet")
+		}
 		stream, err := r.client.RestoreApplication(ctx, request)
 		return receiveAll(stream, err, func(resp *wherryv1.RestoreApplicationResponse) error {
 			f.show(resp.GetProgress(), true)

@@ -90,12 +90,16 @@ func TestEmptiedDirectoryIsNoted(t *testing.T) {
 		}{
 			{"the same size", "n1", backups{saved(time.Hour, 1000), saved(0, 900)}, ""},
 			{"emptied", "n1", backups{saved(time.Hour, 1000), saved(0, 10)}, "it has shrunk"},
-			{"emptied long ago", "n1", backups{saved(200*time.Hour, 1000), saved(0, 10)}, ""},
+			{"rare backups", "n1", backups{saved(300*time.Hour, 1000), saved(0, 10)}, "it has shrunk"},
+			{"emptied long ago", "n1", backups{saved(300*time.Hour, 1000), saved(200*time.Hour, 10), saved(0, 10)}, ""},
 			{"a reinstalled node", "n1", backups{saved(48*time.Hour, 1000)}, "joined the cluster anew"},
 			{"another node", "n3", backups{saved(48*time.Hour, 1000)}, "on another node"},
 		} {
 			c.changeDirectory(func(s *backupcatalog.Series) {
-				s.Node = tt.node
+				if s.Node != tt.node {
+					s.Node = tt.node
+					s.VolumeUID = "of another node"
+				}
 				s.Generations = tt.backups
 			})
 			pass(time.Second)

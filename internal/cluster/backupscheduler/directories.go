@@ -212,14 +212,7 @@ func (r *recovery) successorFor(e *backupcatalog.Entry) string {
 	if len(r.usable) == 1 && len(r.awaited) == 0 {
 		return r.usable[0].Name
 	}
-	successor := r.successors[e.Node]
-	hasGoneThere := func(claim *backupcatalog.Entry) bool {
-		return claim.Current() && claim.Namespace() == e.Namespace() && claim.Node == successor
-	}
-	if slices.ContainsFunc(r.Claims(), hasGoneThere) {
-		return successor
-	}
-	return ""
+	return r.successors[originOf(e.Series)]
 }
 
 // restoreOf returns a restore that fills a missing or empty directory. It stops no pod, replaces no data, and keeps its fence if it fails.

@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/transfers"
 )
 
 // recovery is one step of the work after the cluster was restored from its repository. A volume is restored
@@ -28,9 +29,14 @@ type recovery struct {
 	view
 	// usable are the ready nodes. awaited are the nodes of the backup that have not connected since.
 	usable, awaited []*corev1.Node
-	// successors maps lost nodes to the nodes that get their data, which pods may need together.
-	successors map[string]string
+	// successors has the nodes that get the data of lost nodes. A Compose project needs all its data on one node.
+	successors map[origin]string
 }
+
+// origin stands for the data of a namespace on a node.
+type origin struct{ namespace, node string }
+
+func originOf(s backupcatalog.Series) origin { return origin{namespace: s.Namespace(), node: s.Node} }
 
 // recover takes the next steps of the recovery. It returns nil only when the recovery is complete.
 func (v view) recover(ctx context.Context) error {
@@ -85,7 +91,7 @@ func newRecovery(v view) (*recovery, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &recovery{view: v, successors: map[string]string{}}
+	r := &recovery{view: v, successors: map[origin]string{}}
 	for _, n := range nodes {
 		_, connected := v.LastHeartbeat(n.Name)
 		switch {
@@ -98,7 +104,7 @@ func newRecovery(v view) (*recovery, error) {
 	for _, e := range v.Claims() {
 		stored, _, err := record.Read[backupcatalog.Series](v.snap, v.Key(e.Name))
 		if err == nil && stored.Node != e.Node { // placed by an earlier step
-			r.successors[stored.Node] = e.Node
+			r.successors[originOf(stored)] = e.Node
 		}
 	}
 	return r, nil
@@ -214,9 +220,11 @@ func (r *recovery) requestRestore(ctx context.Context, e *backupcatalog.Entry) e
 		return nil
 	}
 
-	plan, err := r.plan(ctx, e, c, r.successors[e.Node])
-	if err != nil {
+	plan, err := r.plan(ctx, e, c, r.successors[originOf(e.Series)])
+	if _, refused := errors.AsType[*transfers.Refusal](err); refused {
 		return fmt.Errorf("node %s has lost the data: %w; join another node", e.Node, err)
+	} else if err != nil {
+		return err
 	}
 	step := plan.Steps[0]
 	var volume *corev1.PersistentVolume
@@ -231,7 +239,7 @@ func (r *recovery) requestRestore(ctx context.Context, e *backupcatalog.Entry) e
 	if err != nil {
 		return err
 	}
-	r.successors[e.Node] = cmp.Or(r.successors[e.Node], step.Target.Node)
+	r.successors[originOf(e.Series)] = cmp.Or(r.successors[originOf(e.Series)], step.Target.Node)
 	_, err = r.Writer.Update(ctx, volume)
 	return err
 }

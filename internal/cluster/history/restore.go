@@ -147,10 +147,10 @@ func (s *Server) findOrBegin(
 		return nil, err
 	}
 	if r.GetEtag() != "" && r.GetEtag() != wanted.Plan.ETag() {
-		return nil, transfers.Refuse(transfers.Busy, "the plan has changed meanwhile, and nothing was restored: repeat the command")
+		return nil, errPlanChanged
 	}
 	if !r.GetValidateOnly() {
-		if err := s.verify(ctx, request.Namespace, &wanted.Plan); err != nil {
+		if wanted.Plan, err = s.verified(ctx, wanted.User, request, wanted.Plan); err != nil {
 			return nil, err
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/cluster/restoreplan"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
@@ -25,6 +26,29 @@ const (
 	verifyLargestFor = time.Minute
 	verifyOtherFor   = followLimit
 )
+
+var errPlanChanged error = transfers.Refuse(transfers.Busy, "the plan has changed meanwhile, and nothing was restored: repeat the command")
+
+// verified returns a plan after verify. If that takes long, claims may move and disks may fill, so it plans again.
+func (s *Server) verified(
+	ctx context.Context, user api.User, request restoreplan.Request, plan restorerecord.Plan,
+) (restorerecord.Plan, error) {
+	began := time.Now()
+	if err := s.verify(ctx, request.Namespace, &plan); err != nil || time.Since(began) < verifyLargestFor {
+		return plan, err
+	}
+	fresh, err := s.plan(ctx, user, request)
+	if err != nil {
+		return plan, err
+	}
+	if fresh.ETag() != plan.ETag() {
+		return plan, errPlanChanged
+	}
+	for i, step := range plan.Steps {
+		fresh.Steps[i].Unread = step.Unread
+	}
+	return fresh, nil
+}
 
 // verify refuses a plan that a damaged backup would stop halfway, or marks the largest backup as unread. A single step needs no check,
 // because it changes nothing if it fails.

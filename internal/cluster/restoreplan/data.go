@@ -236,7 +236,7 @@ func checkRoom(ctx context.Context, p *planner) error {
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, transfers.NodeTimeout)
-		size, _, err := p.Nodes.Measure(limited, t.Node, t.Volume.Name)
+		size, _, err := p.Nodes.Measure(limited, claims.Home(t.Volume), t.Volume.Name)
 		cancel()
 		if err != nil {
 			return fmt.Errorf("measure claim %s: %w", step.Claim, err)

@@ -229,7 +229,8 @@ func (r *Restore) settles(former *Restore) bool {
 	for _, step := range former.Plan.Steps {
 		needsData := !step.Done
 		if undoes {
-			needsData = step.Failure == "" && step.Target.Replaces
+			changed := step.Failure == "" || !step.Interim.IsZero() // by that restore, or by the one that it continues
+			needsData = changed && step.Target.Replaces
 		}
 		if needsData && !slices.Contains(r.Plan.Names(), step.Name()) {
 			return false

@@ -42,7 +42,7 @@ func checkBackups(s *search) {
 			name = entry.Claim.Name
 		} else if entry.Directory != nil {
 			key = directoryKey(entry.Namespace(), entry.DataName())
-			noteEmptiedDirectory(s, key, entry)
+			noteEmptiedDirectory(s, key, entry, catalog.Directories())
 		}
 		for _, p := range catalog.Problems(entry, s.now) {
 			f := s.add(&Finding{Key: key, Reason: p.Reason, Since: p.Since, Cause: p.Message})

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -147,46 +146,61 @@ func (r *Report) DirectoriesAt(named api.Key) (keys []api.Key) {
 	return keys
 }
 
-// lossNotedFor is how long after the last backup with a directory's files their possible loss is noted.
+// lossNotedFor is how long the possible loss of a directory's files is noted.
 const lossNotedFor = 7 * 24 * time.Hour
 
-// noteEmptiedDirectory notes that pods may run without files that a backup has. Only a person knows whether that is intended.
-func noteEmptiedDirectory(s *search, key api.Key, e *backupcatalog.Entry) {
+// loss is a sign that pods see fewer files than a backup has.
+type loss struct {
+	backup backupcatalog.Generation
+	why    string
+	since  time.Time
+}
+
+// noteEmptiedDirectory notes a loss. Only a person knows whether it is intended. all has the series of all directories.
+func noteEmptiedDirectory(s *search, key api.Key, e *backupcatalog.Entry, all []*backupcatalog.Entry) {
 	if !e.Named || len(e.Generations) == 0 || len(s.fences[key.Namespace]) > 0 {
 		return
 	}
-	fuller, why := fullerBackup(s, e)
-	if fuller.Bytes == 0 || s.now.Sub(fuller.Time) > lossNotedFor || wasRestoredSince(s, e, fuller.Time) {
+	l := findLoss(s, e, all)
+	if l.backup.Bytes == 0 || s.now.Sub(l.since) > lossNotedFor || hasReturned(s, e, l.backup) {
 		return
 	}
-	cause := fmt.Sprintf("%s, so it may lack files of backup %s, which has %s", why, fuller.ID, claims.FormatSize(fuller.Bytes))
+	cause := fmt.Sprintf("%s, so it may lack files of backup %s, which has %s", l.why, l.backup.ID, claims.FormatSize(l.backup.Bytes))
 	f := s.add(newNote(key, aspectPredecessor, "DirectoryEmptied", cause))
 	f.suggest("If files are missing, restore one of the points", listPoints(key.Namespace))
 }
 
-// fullerBackup returns a backup that probably has more files than the pods see, and the reason; or zero.
-func fullerBackup(s *search, e *backupcatalog.Entry) (_ backupcatalog.Generation, why string) {
+// findLoss returns zero if there is no sign of a loss.
+func findLoss(s *search, e *backupcatalog.Entry, all []*backupcatalog.Entry) loss {
 	newest := e.Generations[len(e.Generations)-1]
-	isLater := func(pod *corev1.Pod) bool { return pod.CreationTimestamp.After(newest.Time) }
-	switch {
-	case len(e.LocalPods()) == 0 && slices.ContainsFunc(e.Pods, isLater):
-		return newest, "its pods now run on another node"
-	case !e.Current():
-		return backupcatalog.Generation{}, ""
-	case metadataOf(s.snap, nodeKey(e.Node)).GetCreationTimestamp().After(newest.Time):
-		return newest, "its node has joined the cluster anew"
-	default:
-		larger, _ := e.FarLarger(newest)
-		return larger, "it has shrunk to " + claims.FormatSize(newest.Bytes)
+	if !e.Current() {
+		for _, other := range all {
+			isElsewhere := other.NamespaceUID == e.NamespaceUID && other.Directory.Path == e.Directory.Path && other.Node != e.Node
+			if isElsewhere && other.Current() && other.Created.After(newest.Time) {
+				return loss{backup: newest, why: "its pods now run on another node", since: other.Created}
+			}
+		}
+		return loss{}
 	}
+	if joined := metadataOf(s.snap, nodeKey(e.Node)).GetCreationTimestamp().Time; joined.After(newest.Time) {
+		return loss{backup: newest, why: "its node has joined the cluster anew", since: joined}
+	}
+	larger, _ := e.FarLarger(newest)
+	for _, next := range e.Generations {
+		if next.Time.After(larger.Time) {
+			return loss{backup: larger, why: "it has shrunk to " + claims.FormatSize(newest.Bytes), since: next.Time}
+		}
+	}
+	return loss{}
 }
 
-func wasRestoredSince(s *search, e *backupcatalog.Entry, t time.Time) bool {
+// hasReturned reports whether a directory has been restored since a backup, to that backup or to an earlier point.
+func hasReturned(s *search, e *backupcatalog.Entry, backup backupcatalog.Generation) bool {
 	log, _ := restorerecord.Load(s.snap, e.Namespace()) // checkRestores reports the error
-	inPlace := func(step restorerecord.Step) bool {
-		return step.Done && step.Directory != nil && step.Directory.Path == e.Directory.Path
+	returns := func(step restorerecord.Step) bool {
+		return step.Done && step.Copy.Name() == e.DataName() && !step.Copy.Time.After(backup.Time)
 	}
 	return log.Find(func(r *restorerecord.Restore) bool {
-		return r.Began.After(t) && slices.ContainsFunc(r.Plan.Steps, inPlace)
+		return r.Began.After(backup.Time) && slices.ContainsFunc(r.Plan.Steps, returns)
 	}) != nil
 }

@@ -53,12 +53,23 @@ func TestNoMountFollowsLinks(t *testing.T) {
 
 // TestDirectoriesSwappedWithLinks swaps directories with links to the sandbox's /etc during a first pass.
 func TestDirectoriesSwappedWithLinks(t *testing.T) {
-	const directories = 100
 	b := newBed(t, "a")
-	root := b.files[0]
+	repository, device := b.first()
+	t.Run("claim", func(t *testing.T) { backUpDuringSwaps(t, repository, b.files[0], sandbox.Volume{Device: device}) })
+	t.Run("directory of the host", func(t *testing.T) {
+		dir, err := os.Open(t.TempDir())
+		no(t, err)
+		defer dir.Close()
+		backUpDuringSwaps(t, repository, dir.Name(), sandbox.Volume{Directory: dir})
+	})
+}
+
+// backUpDuringSwaps backs up a volume whose files are at root.
+func backUpDuringSwaps(t *testing.T, repository restic.Repository, root string, volume sandbox.Volume) {
+	const directories = 100
 	for i := range directories {
 		no(t, os.Mkdir(fmt.Sprint(root, "/dir", i), 0o700))
-		b.write(0, fmt.Sprint("dir", i, "/passwd"), "the pod's")
+		no(t, os.WriteFile(fmt.Sprint(root, "/dir", i, "/passwd"), []byte("the pod's"), 0o600))
 		no(t, os.Symlink("/etc", fmt.Sprint(root, "/link", i)))
 	}
 	// Each directory begins with a large file, so that some time passes until restic opens the other.
@@ -80,8 +91,7 @@ func TestDirectoriesSwappedWithLinks(t *testing.T) {
 			}
 		}
 	})
-	repository, device := b.first()
-	summary, err := repository.Backup(t.Context(), restic.Source{Volume: sandbox.Volume{Device: device}, Tag: job.FirstPass})
+	summary, err := repository.Backup(t.Context(), restic.Source{Volume: volume, Tag: job.FirstPass})
 	cancel()
 	swapping.Wait()
 	if !errors.Is(err, restic.ErrIncomplete) {
