@@ -158,6 +158,8 @@ func (u *call) within(limit time.Duration, host, line string) result {
 		u.fail(checkRest, "a command has panicked: %v", r)
 	case wrongUsage.MatchString(r.stderr):
 		u.fail(checkRemedies, "a command does not exist in this form: %v", r)
+	case staleRefusal.MatchString(r.stderr):
+		u.fail(checkRemedies, "a restore was refused because a controller has written an object: %v", r)
 	case errors.Is(r.err, errKilled) && !u.killed && u.isIdeal():
 		u.fail(checkTruth, "a command does not end: %v", r)
 	}
@@ -167,6 +169,8 @@ func (u *call) within(limit time.Duration, host, line string) result {
 	}
 	return r
 }
+
+var staleRefusal = regexp.MustCompile(`cannot return: .*the object has been modified`)
 
 var wrongUsage = regexp.MustCompile(`(?i)\bunknown (shorthand )?(flag|command)\b|\baccepts .*\barg\(s\)`)
 

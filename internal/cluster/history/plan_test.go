@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/cluster/restoreplan"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -365,4 +366,17 @@ func migrating(b *bed) {
 		Volumes:       []corev1.Volume{{Name: "data", VolumeSource: source}},
 	}
 	b.create(job)
+}
+
+// The status of an application that keeps crashing changes while the repository is read.
+func TestPlanIgnoresLaterWritesToWorkloads(t *testing.T) {
+	runWithData(t, "a new status", func(b *bed) {
+		b.live(deployed("data"), backup("data"), updated)
+		b.server.As = func(api.User) transfers.Objects {
+			b.live(edited("deployments.apps", "db", func(d *appsv1.Deployment) { d.Status.Replicas++ }))
+			return b.admin
+		}
+		_, err := b.server.plan(b.Context(), b.user, namespaceTo(points.LastBackup))
+		b.no(err)
+	})
 }

@@ -236,7 +236,9 @@ func planUpdate(ctx context.Context, p *planner, o savedobjects.Object) error {
 		return transfers.Refuse(transfers.Busy, "%v is paused, so its template cannot return: run `wherry -n %s rollout resume %[1]v`, "+
 			"or pass --data-only", o, p.Namespace)
 	}
-	if err := p.API.CheckUpdate(ctx, next.DeepCopyObject().(api.Object)); err != nil {
+	trial := next.DeepCopyObject().(api.Object)
+	trial.SetResourceVersion("") // the object's status may have changed since p.State
+	if err := p.API.CheckUpdate(ctx, trial); err != nil {
 		return transfers.Refuse(transfers.Busy, "%v cannot return: %w; delete it first, or pass --data-only", o, err)
 	}
 	warnOfManager(p, present)
