@@ -426,8 +426,9 @@ func (p *plan) checkRoom(ctx context.Context) error {
 	if p.replicated() {
 		p.checkHolders(needed, used)
 	} else if room, known := claims.LocalRoom(p.node, used[p.node.Name]); known && room < needed {
-		p.refusals.add("node %s has %v left for volumes, and the new claims reserve %v: let them start smaller, such as with `--size 1Gi`",
-			p.node.Name, quantity(room), quantity(needed))
+		p.refusals.add("node %s has %v left for volumes, and the new claims reserve %v%s: let them start smaller with --size, "+
+			"free space there, or choose another node with --node",
+			p.node.Name, quantity(room), quantity(needed), claims.ProtectedHint(p.node, room, needed))
 	}
 	return nil
 }

@@ -196,6 +196,6 @@ func TestRoom(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	w.put(nodeManifest("n1", "local.wherry.dev/capacity: '2147483648'"))
-	w.refused(w.tryUp(database("data:/d"), UpOptions{}), "has 2Gi left", "reserve 5Gi")
+	w.refused(w.tryUp(database("data:/d"), UpOptions{}), "has 2Gi left", "reserve 5Gi", "free space there")
 	w.up(database("data:/d"), UpOptions{DefaultSize: resource.MustParse("1Gi")})
 }

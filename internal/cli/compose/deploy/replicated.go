@@ -98,7 +98,7 @@ func (p *plan) checkHolders(needed int64, used map[string]int64) {
 	for _, n := range p.candidates {
 		why := claims.ReplicaRefusal(n)
 		if room, known := claims.LocalRoom(n, used[n.Name]); why == "" && known && room < needed {
-			why = fmt.Sprintf("only %v are left for volumes: let the claims start smaller, such as with `--size 1Gi`", quantity(room))
+			why = fmt.Sprintf("only %v are left for volumes: let the claims start smaller with --size, or free space there", quantity(room))
 		}
 		if why != "" {
 			reasons = append(reasons, "node "+n.Name+": "+why)
