@@ -279,7 +279,8 @@ func checkRequest(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v *co
 // usedSince reports whether a pod that has started before a time still uses a claim.
 func usedSince(s *search, c *corev1.PersistentVolumeClaim, t time.Time) bool {
 	for _, p := range each[*corev1.Pod](s, pods, c.Namespace) {
-		if claims.InUse(c, p) && !podstate.Done(p) && p.Status.StartTime.Before(&metav1.Time{Time: t}) {
+		hadStarted := p.Status.StartTime != nil && !p.Status.StartTime.After(t) // both times are in whole seconds
+		if claims.InUse(c, p) && !podstate.Done(p) && hadStarted {
 			return true
 		}
 	}

@@ -11,6 +11,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -31,8 +33,14 @@ type grower struct {
 	replicas   *replicaworker.Set
 	background *background
 
-	// failed has the time of the last failure for each volume that is not replicated. Only the loop of Storage.Run uses it.
-	failed map[string]time.Time
+	// failed has the last failure for each volume that is not replicated. Only the loop of Storage.Run uses it.
+	failed map[string]growthFailure
+}
+
+// growthFailure is the time of a failed expansion, and the pods that had the claim.
+type growthFailure struct {
+	time  time.Time
+	users sets.Set[types.UID]
 }
 
 // growth is a claim that grows, with its volume.
@@ -64,17 +72,31 @@ func hasCondition(c *corev1.PersistentVolumeClaim, t corev1.PersistentVolumeClai
 	return slices.ContainsFunc(c.Status.Conditions, func(cond corev1.PersistentVolumeClaimCondition) bool { return cond.Type == t })
 }
 
-// grow grows a claim's volume, unless that has failed within growRetryDelay.
+// grow grows a claim's volume, unless that has failed within growRetryDelay. A new pod ends that delay, because its mount may have
+// grown the volume.
 func (g *grower) grow(ctx context.Context, next growth) {
-	switch {
-	case claims.Replicated(next.volume):
+	if claims.Replicated(next.volume) {
 		g.growReplicated(ctx, next)
-	case time.Since(g.failed[next.volume.Name]) >= growRetryDelay:
-		delete(g.failed, next.volume.Name)
-		if !g.tryGrowth(ctx, next) {
-			g.failed[next.volume.Name] = time.Now()
+		return
+	}
+	users := g.usersOf(next.claim)
+	if last := g.failed[next.volume.Name]; time.Since(last.time) < growRetryDelay && last.users.Equal(users) {
+		return
+	}
+	delete(g.failed, next.volume.Name)
+	if !g.tryGrowth(ctx, next) {
+		g.failed[next.volume.Name] = growthFailure{time: time.Now(), users: users}
+	}
+}
+
+func (g *grower) usersOf(claim *corev1.PersistentVolumeClaim) sets.Set[types.UID] {
+	users := sets.New[types.UID]()
+	for _, pod := range list[*corev1.Pod](g.assigned) {
+		if claims.InUse(claim, pod) {
+			users.Insert(pod.UID)
 		}
 	}
+	return users
 }
 
 // growReplicated grows the file system once the workers have grown both replicas and the device.

@@ -11,12 +11,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/volumes"
@@ -176,4 +179,32 @@ func TestFailedGrowthIsReported(t *testing.T) {
 			t.Errorf("step %d: the status is %+v, want the error and %s", i, c.Status, step.want)
 		}
 	}
+}
+
+// fullDisk counts the failed expansions by their Events.
+type fullDisk struct {
+	Volumes
+	Events
+	failures int
+}
+
+func (*fullDisk) Expand(context.Context, volumes.Persistent) (int64, error) { return 0, unix.ENOSPC }
+func (d *fullDisk) Event(api.Object, string, string, string)                { d.failures++ }
+
+func TestNewPodEndsTheDelayOfGrowth(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		disk := &fullDisk{}
+		s := New(Config{Node: "n1", Volumes: disk, Events: disk})
+		source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}
+		for _, uid := range []types.UID{"first", "first", "second", "second"} {
+			s.assigned.objects[api.Key{Resource: "pods", Namespace: "shop", Name: "db"}] = &corev1.Pod{
+				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "db", UID: uid},
+				Spec:       corev1.PodSpec{NodeName: "n1", Volumes: []corev1.Volume{{VolumeSource: source}}},
+			}
+			s.grower.grow(t.Context(), gaugedClaim("", false))
+		}
+		if disk.failures != 2 {
+			t.Errorf("got %d attempts, want one for each of the two pods", disk.failures)
+		}
+	})
 }

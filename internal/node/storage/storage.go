@@ -6,7 +6,6 @@ package storage
 import (
 	"context"
 	"log/slog"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -166,7 +165,7 @@ func (s *Storage) addUpkeep(cfg Config) {
 		assigned:   s.assigned,
 		replicas:   s.Replicas,
 		background: s.background,
-		failed:     map[string]time.Time{},
+		failed:     map[string]growthFailure{},
 	}
 	s.reclaimer = &reclaimer{
 		node:     cfg.Node,
