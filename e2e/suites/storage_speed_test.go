@@ -63,7 +63,8 @@ func TestSpeedOfBackups(t *testing.T) {
 	d.Sh(testbed.Client, "wherry backup now")
 	d.Sh("n1", "cd /var/srv/data; for i in $(seq 100); do mkdir $i; head -c 20000000 /dev/urandom | split -b 100000 - $i/; done")
 	// Without a pod, the claim and the directory are backed up one at a time.
-	d.Sh(testbed.Client, "wherry exec web-0 -- cp -a /data/. /rows; wherry scale sts web --replicas 0; wherry wait --for delete pod/web-0")
+	d.Sh(testbed.Client, "wherry exec web-0 -- busybox cp -a /data/. /rows")
+	d.Sh(testbed.Client, "wherry scale sts web --replicas 0; wherry wait --for delete pod/web-0")
 
 	measure := func(host, script string) float64 {
 		d.Sh("n1", "sync -f /var/srv")
