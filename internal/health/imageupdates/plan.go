@@ -11,15 +11,13 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/autoupdate"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/imagetag"
 	"github.com/wherry-project/wherry/internal/cluster/manifests"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
-
-// composeLabel names the Compose project to which a namespace or an object belongs.
-const composeLabel = "compose.wherry.dev/project"
 
 // managedByLabel is the label by which Kubernetes recommends that programs mark their objects.
 const managedByLabel = "app.kubernetes.io/managed-by"
@@ -30,7 +28,7 @@ func (w *workload) manager() string {
 	switch tool := problems.ManagerOf(w.snap, w.key); {
 	case tool != "":
 		return tool
-	case w.GetLabels()[composeLabel] != "":
+	case w.GetLabels()[projects.ProjectLabel] != "":
 		return "wherry compose"
 	case w.GetAnnotations()[manifests.MemberAnnotation] != "":
 		return "the manifest folder"

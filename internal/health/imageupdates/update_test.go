@@ -16,8 +16,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/autoupdate"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 	"github.com/wherry-project/wherry/internal/cluster/manifests"
 )
 
@@ -242,7 +242,7 @@ func TestHeldWorkloadsAreReportedAndNeverChanged(t *testing.T) {
 			}
 		}, "by an operator"},
 		{"another program", label(map[string]string{managedByLabel: "robot"}), "by robot"},
-		{"Compose", label(map[string]string{translate.ProjectLabel: "x"}), "by wherry compose"},
+		{"Compose", label(map[string]string{projects.ProjectLabel: "x"}), "by wherry compose"},
 		{"manifest folder", annotate(manifests.MemberAnnotation, "c1"), "by the manifest folder"},
 		{"no rollback", annotate(podspec.AutoRollback, "false"), unprotected},
 		{"no probe", func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].ReadinessProbe = nil }, "readiness probe"},

@@ -12,9 +12,9 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/filter"
-	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
 // access is something beyond its container that a service can reach.
@@ -117,7 +117,7 @@ func (p *plan) accessOf(w *workload) []access {
 	}
 	t, _, _ := p.result.Find(w.Services[0].Name)
 	for _, o := range t.Support {
-		if o.GetLabels()[translate.OwnerLabel] != "" {
+		if o.GetLabels()[projects.OwnerLabel] != "" {
 			all = append(all, access{service: w.Services[0].Name, text: "the services of other projects in " + o.GetNamespace()})
 		}
 	}

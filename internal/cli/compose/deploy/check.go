@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 	"github.com/wherry-project/wherry/internal/settings"
@@ -79,7 +80,7 @@ func (p *plan) checkNamespaces(ctx context.Context) ([]string, error) {
 		missing = append(missing, p.Namespace)
 	} else if len(p.result.SharedNamespaces) > 0 && !p.scope.owns(p.namespace) {
 		p.refusals.add("an external network admits only the namespaces of Compose projects: run `wherry label namespace %s %s=%s`",
-			p.Namespace, translate.ProjectLabel, p.scope.label())
+			p.Namespace, projects.ProjectLabel, p.scope.label())
 	}
 	for _, shared := range p.result.SharedNamespaces {
 		live, err := optional(p.Kube.CoreV1().Namespaces().Get(ctx, shared.Name, metav1.GetOptions{}))
@@ -88,7 +89,7 @@ func (p *plan) checkNamespaces(ctx context.Context) ([]string, error) {
 			return nil, err
 		case live == nil:
 			missing = append(missing, shared.Name)
-		case !metav1.HasLabel(live.ObjectMeta, translate.SharedNetworkLabel):
+		case !metav1.HasLabel(live.ObjectMeta, projects.SharedNetworkLabel):
 			p.refusals.add("namespace %s exists, and is not that of a shared network: give the network another name", shared.Name)
 		default:
 			if err := p.store.list(ctx, p.state, key{kind: serviceKind, namespace: shared.Name}, ""); err != nil {
@@ -195,7 +196,7 @@ func (p *plan) checkPodSecurity(ctx context.Context, w *workload, namespace stri
 	}
 	remedy := fmt.Sprintf("wherry label namespace %s --overwrite %s=privileged", p.Namespace, enforceLabel)
 	if p.namespace == nil {
-		remedy = fmt.Sprintf("wherry create namespace %s && %s %s=%s", p.Namespace, remedy, translate.ProjectLabel, p.scope.label())
+		remedy = fmt.Sprintf("wherry create namespace %s && %s %s=%s", p.Namespace, remedy, projects.ProjectLabel, p.scope.label())
 	}
 	p.refusals.add("services.%s: %v; to lift Pod Security for this project, run `%s`", w.Services[0].Name, err, remedy)
 	return nil

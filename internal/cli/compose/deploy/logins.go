@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/cli/compose/docker"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
@@ -130,7 +131,7 @@ func (p *plan) loginSupport() []translate.Object {
 		p.warnings = append(p.warnings,
 			fmt.Sprintf("%s needs your Docker login, which the Secret %s/%s holds until `down`", repository, p.Namespace, loginsSecret))
 	}
-	labels := map[string]string{translate.ProjectLabel: p.scope.label()}
+	labels := map[string]string{projects.ProjectLabel: p.scope.label()}
 	return []translate.Object{&corev1.Secret{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: secretKind},
 		ObjectMeta: metav1.ObjectMeta{Name: loginsSecret, Namespace: p.Namespace, Labels: labels},

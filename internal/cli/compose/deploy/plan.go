@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
@@ -252,7 +253,7 @@ func (p *plan) workloadOf(t translate.Workload) (*workload, error) {
 		return nil, err
 	}
 	metav1.SetMetaDataAnnotation(&template.ObjectMeta, hashKey, hash)
-	metav1.SetMetaDataLabel(&template.ObjectMeta, translate.ProjectLabel, p.scope.label())
+	metav1.SetMetaDataLabel(&template.ObjectMeta, projects.ProjectLabel, p.scope.label())
 	for _, s := range t.Services {
 		alias := p.file.Services[s.Name].ContainerName
 		d.Services = append(d.Services, service{Name: s.Name, Container: s.Container, Alias: alias, Unhealthy: s.UnhealthyAfter})

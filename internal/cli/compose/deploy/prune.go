@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+	"github.com/wherry-project/wherry/internal/api/projects"
 )
 
 // users are the workloads and pods that stay as they are, and so keep the objects that they were created with.
@@ -31,7 +31,7 @@ func (u users) templates() []corev1.PodTemplateSpec {
 
 // need reports whether an object belongs to one of the users, is a Secret that one reads, or is a policy that isolates one.
 func (u users) need(o *object) bool {
-	owner := o.GetLabels()[translate.ServiceLabel]
+	owner := o.GetLabels()[projects.ServiceLabel]
 	if slices.ContainsFunc(u.workloads, func(w *workload) bool { return w.GetName() == owner }) {
 		return true
 	}

@@ -17,8 +17,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/filter"
-	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
 // Container is a row of `ps`. Its fields have Docker's names.
@@ -173,7 +173,7 @@ func List(ctx context.Context, kube kubernetes.Interface, namespace string) ([]S
 	if err != nil {
 		return nil, err
 	}
-	pods, err := kube.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{LabelSelector: translate.ProjectLabel})
+	pods, err := kube.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{LabelSelector: projects.ProjectLabel})
 	if err != nil {
 		return nil, err
 	}

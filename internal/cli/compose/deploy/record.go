@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
@@ -117,7 +118,7 @@ type located struct {
 // the namespace does not name: any tenant can write a ConfigMap, but only an administrator can write a namespace.
 func records(ctx context.Context, kube kubernetes.Interface, namespace string) ([]located, error) {
 	list, err := kube.CoreV1().ConfigMaps(namespace).List(ctx, metav1.ListOptions{
-		LabelSelector: translate.ProjectLabel,
+		LabelSelector: projects.ProjectLabel,
 		FieldSelector: "metadata.name=" + recordName,
 	})
 	if err != nil {
@@ -145,7 +146,7 @@ func namesProject(namespace *corev1.Namespace, project string) bool {
 	if value == "" { // it would match every namespace that lacks the label
 		return false
 	}
-	return namespace.Labels[translate.ProjectLabel] == value || namespace.Annotations[translate.ProjectLabel] == value
+	return namespace.Labels[projects.ProjectLabel] == value || namespace.Annotations[projects.ProjectLabel] == value
 }
 
 // annotateNamespace names the project in a namespace that Compose did not create. The label would also admit the
@@ -154,7 +155,7 @@ func (p *plan) annotateNamespace(ctx context.Context) error {
 	if namesProject(p.namespace, p.Name) {
 		return nil
 	}
-	patch := fmt.Appendf(nil, `{"metadata": {"annotations": {%q: %q}}}`, translate.ProjectLabel, p.scope.label())
+	patch := fmt.Appendf(nil, `{"metadata": {"annotations": {%q: %q}}}`, projects.ProjectLabel, p.scope.label())
 	options := metav1.PatchOptions{FieldManager: fieldManager}
 	_, err := p.Kube.CoreV1().Namespaces().Patch(ctx, p.Namespace, types.MergePatchType, patch, options)
 	return err

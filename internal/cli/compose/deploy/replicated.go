@@ -12,7 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/settings"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -163,7 +163,7 @@ func (p *Project) loadBalancers(ctx context.Context, s *state) (map[string][]str
 		if len(at) == 0 {
 			at = append(at, corev1.LoadBalancerIngress{Hostname: "<pending>"})
 		}
-		name := service.Labels[translate.ServiceLabel]
+		name := service.Labels[projects.ServiceLabel]
 		for _, port := range service.Spec.Ports {
 			for _, a := range at {
 				from := net.JoinHostPort(cmp.Or(a.IP, a.Hostname), strconv.Itoa(int(port.Port)))

@@ -7,7 +7,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -127,7 +127,7 @@ volumes: {data: {}}`
 	for _, path := range w.paths("pods/") {
 		w.change(path, func(*object) {
 			pod := w.pod(path)
-			pod.Name = "0-" + pod.Labels[translate.ServiceLabel]
+			pod.Name = "0-" + pod.Labels[projects.ServiceLabel]
 			pod.Spec.NodeName = "n3"
 			pod.DeletionTimestamp = new(metav1.Now())
 			w.storeTyped(pod, "Pod")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
@@ -48,7 +49,7 @@ func oneOffSupport(t translate.Workload) []translate.Object {
 		case *networkingv1.NetworkPolicy:
 			policy := o.DeepCopy()
 			policy.Name += ".run"
-			delete(policy.Labels, translate.ServiceLabel)
+			delete(policy.Labels, projects.ServiceLabel)
 			policy.Spec.PodSelector = metav1.LabelSelector{MatchLabels: map[string]string{runLabel: t.Name}}
 			all = append(all, policy)
 		}
@@ -136,7 +137,7 @@ func oneOffPod(w *workload, o RunOptions) *corev1.Pod {
 	pod := &corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec}
 	pod.Name = o.Name
 	pod.GenerateName = w.GetName() + "-run-"
-	delete(pod.Labels, translate.ServiceLabel)
+	delete(pod.Labels, projects.ServiceLabel)
 	delete(pod.Annotations, podspec.StartAfter)
 	pod.Labels[runLabel] = w.GetName()
 	pod.Annotations[runAnnotation] = o.Service

@@ -22,9 +22,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
-	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
 // The Secret with the project's own files, and its key. As an object, it is in every backup, and returns with the data. Because of
@@ -121,7 +121,7 @@ func (s savedFiles) secret(in scope) *corev1.Secret {
 		ObjectMeta: metav1.ObjectMeta{
 			Name:        filesSecret,
 			Namespace:   in.namespace,
-			Labels:      map[string]string{translate.ProjectLabel: in.label()},
+			Labels:      map[string]string{projects.ProjectLabel: in.label()},
 			Annotations: map[string]string{podspec.RestoreWithData: "true"},
 		},
 		Data: map[string][]byte{filesKey: text},

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
@@ -18,9 +19,9 @@ func (p scope) label() string { return translate.ProjectLabelValue(p.name) }
 // owns reports whether an object has the project's label.
 func (p scope) owns(o metav1.Object) bool {
 	if namespace := o.GetNamespace(); namespace != "" && namespace != p.namespace {
-		return o.GetLabels()[translate.OwnerLabel] == p.namespace
+		return o.GetLabels()[projects.OwnerLabel] == p.namespace
 	}
-	return o.GetLabels()[translate.ProjectLabel] == p.label()
+	return o.GetLabels()[projects.ProjectLabel] == p.label()
 }
 
 func (p scope) isOneOff(pod *corev1.Pod) bool {

@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -37,7 +37,7 @@ func (p *stateStore) read(ctx context.Context, kinds ...string) (*state, error) 
 	if len(kinds) == 0 {
 		kinds = slices.Collect(maps.Keys(resources))
 		g.Go(func() error {
-			return p.list(reading, s, key{kind: serviceKind}, translate.OwnerLabel+"="+p.scope.namespace)
+			return p.list(reading, s, key{kind: serviceKind}, projects.OwnerLabel+"="+p.scope.namespace)
 		})
 	}
 	for _, kind := range kinds {
@@ -166,7 +166,7 @@ func (p *stateStore) save(ctx context.Context, s *state) error {
 	}
 	client := p.kube.CoreV1().ConfigMaps(p.scope.namespace)
 	next := &corev1.ConfigMap{
-		ObjectMeta: metav1.ObjectMeta{Name: recordName, Labels: map[string]string{translate.ProjectLabel: p.scope.label()}},
+		ObjectMeta: metav1.ObjectMeta{Name: recordName, Labels: map[string]string{projects.ProjectLabel: p.scope.label()}},
 		Data:       map[string]string{recordKey: string(text)},
 	}
 	switch {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
@@ -214,7 +215,7 @@ services:
 	isolated := slices.ContainsFunc(w.paths("networkpolicies/shop/tool.isolated"), func(path string) bool {
 		return selects(w.objects[path], pod.Labels)
 	})
-	if !isolated || pod.Labels[translate.ServiceLabel] != "" || len(w.paths("secrets/shop/tool-env")) != 1 {
+	if !isolated || pod.Labels[projects.ServiceLabel] != "" || len(w.paths("secrets/shop/tool-env")) != 1 {
 		t.Errorf("the pod has the labels %v, and the cluster %q", pod.Labels, w.paths(""))
 	}
 	w.must(w.project().Down(t.Context(), DownOptions{}))

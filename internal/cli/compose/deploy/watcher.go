@@ -16,6 +16,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
@@ -64,7 +65,7 @@ func (w *podWatcher) watch(ctx context.Context, check podCheck) error {
 
 func (w *podWatcher) listAndWatch(ctx context.Context, check podCheck) error {
 	client := w.kube.CoreV1().Pods(w.scope.namespace)
-	options := metav1.ListOptions{LabelSelector: translate.ProjectLabel + "=" + w.scope.label()}
+	options := metav1.ListOptions{LabelSelector: projects.ProjectLabel + "=" + w.scope.label()}
 	list, err := client.List(ctx, options)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errWatch, err)

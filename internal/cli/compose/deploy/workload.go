@@ -16,7 +16,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
-	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+	"github.com/wherry-project/wherry/internal/api/projects"
 )
 
 const (
@@ -92,7 +92,7 @@ func parseWorkload(o *object) (*workload, error) {
 	}
 	text, described := o.GetAnnotations()[servicesAnnotation]
 	if !described { // the output of convert
-		name := cmp.Or(o.GetLabels()[translate.ServiceLabel], o.GetName())
+		name := cmp.Or(o.GetLabels()[projects.ServiceLabel], o.GetName())
 		w.Replicas = 1
 		w.Services = []service{{Name: name, Container: w.template.Spec.Containers[0].Name}}
 		return w, nil

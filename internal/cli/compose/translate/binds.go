@@ -10,10 +10,11 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 )
 
-// The SourceAnnotation of a claim that was filled from a bind mount has one of these prefixes before Choice.Path.
+// The projects.SourceAnnotation of a claim that was filled from a bind mount has one of these prefixes before Choice.Path.
 const (
 	directorySource = "directory:"
 	fileSource      = "file:"
@@ -21,10 +22,10 @@ const (
 
 // ChoiceOf returns the choice for which a claim was created, and reports whether the claim is that of a bind mount.
 func ChoiceOf(claim *corev1.PersistentVolumeClaim) (Choice, bool) {
-	if key, ok := strings.CutPrefix(claim.Annotations[SourceAnnotation], fileSource); ok {
+	if key, ok := strings.CutPrefix(claim.Annotations[projects.SourceAnnotation], fileSource); ok {
 		return Choice{FileInClaim, key}, true
 	}
-	key, ok := strings.CutPrefix(claim.Annotations[SourceAnnotation], directorySource)
+	key, ok := strings.CutPrefix(claim.Annotations[projects.SourceAnnotation], directorySource)
 	return Choice{InClaim, key}, ok
 }
 

@@ -12,6 +12,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/cli/compose/names"
 )
 
@@ -47,7 +48,7 @@ func (n network) peer() networkingv1.NetworkPolicyPeer {
 	peer := networkingv1.NetworkPolicyPeer{PodSelector: n.members()}
 	if n.shared {
 		peer.NamespaceSelector = &metav1.LabelSelector{
-			MatchExpressions: []metav1.LabelSelectorRequirement{{Key: ProjectLabel, Operator: metav1.LabelSelectorOpExists}},
+			MatchExpressions: []metav1.LabelSelectorRequirement{{Key: projects.ProjectLabel, Operator: metav1.LabelSelectorOpExists}},
 		}
 	}
 	return peer
@@ -193,7 +194,7 @@ func (w *networks) create(n network) {
 		name = "shared-network-" + n.name
 		w.out.SharedNamespaces = append(w.out.SharedNamespaces, &corev1.Namespace{
 			TypeMeta:   core("Namespace"),
-			ObjectMeta: metav1.ObjectMeta{Name: sharedPrefix + n.name, Labels: map[string]string{SharedNetworkLabel: "true"}},
+			ObjectMeta: metav1.ObjectMeta{Name: sharedPrefix + n.name, Labels: map[string]string{projects.SharedNetworkLabel: "true"}},
 		})
 	}
 	w.out.Networks = append(w.out.Networks, policy(w.meta(name), networkingv1.NetworkPolicySpec{
@@ -214,7 +215,7 @@ func (p *pod) announce(n network) {
 		},
 	}
 	service.Namespace = sharedPrefix + n.name
-	service.Labels[OwnerLabel] = namespace
+	service.Labels[projects.OwnerLabel] = namespace
 	p.setAliases(service, []string{n.key})
 	p.support = append(p.support, service)
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/jobs"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/cli/compose/names"
 )
 
@@ -75,11 +76,11 @@ func newPod(t *translation, owner types.ServiceConfig) *pod {
 // objectMeta returns the metadata of an object that belongs to the workload.
 func (p *pod) objectMeta(name string) metav1.ObjectMeta {
 	meta := p.meta(name)
-	meta.Labels[ServiceLabel] = p.name
+	meta.Labels[projects.ServiceLabel] = p.name
 	return meta
 }
 
-func (p *pod) selector() map[string]string { return map[string]string{ServiceLabel: p.name} }
+func (p *pod) selector() map[string]string { return map[string]string{projects.ServiceLabel: p.name} }
 
 func (p *pod) replicas() int32 { return int32(min(p.members[0].GetScale(), math.MaxInt32)) }
 
@@ -190,7 +191,7 @@ func (p *pod) annotate() {
 	set(podspec.StartAfter, healthy)
 	set(podspec.CopyImageFiles, copies)
 	set(podspec.BackupDirectories, p.backedUpVolumes())
-	set(ImagesAnnotation, p.imageIDs)
+	set(projects.ImagesAnnotation, p.imageIDs)
 	if len(p.options) == 0 {
 		return
 	}

@@ -13,21 +13,6 @@ import (
 	"github.com/wherry-project/wherry/internal/cli/compose/keys"
 )
 
-const (
-	// ProjectLabel names the Compose project to which a namespace or an object belongs.
-	ProjectLabel = "compose.wherry.dev/project"
-	// ServiceLabel names the workload of a Compose service, on its pods and on the objects that belong to it.
-	ServiceLabel = "compose.wherry.dev/service"
-	// OwnerLabel names the namespace of the Compose project that has put a Service into the namespace of a shared network.
-	OwnerLabel = "compose.wherry.dev/owner"
-	// SharedNetworkLabel marks the namespace that has the names of a network that Compose projects share.
-	SharedNetworkLabel = "compose.wherry.dev/shared-network"
-	// SourceAnnotation names the volume or path of a Compose file for which a claim was created.
-	SourceAnnotation = "compose.wherry.dev/source"
-	// ImagesAnnotation lists the IDs of the images in a pod of a Compose project, so that a new image replaces the pod.
-	ImagesAnnotation = "compose.wherry.dev/images"
-)
-
 // Object is a pointer to a typed object, with its apiVersion, kind and namespace.
 type Object interface {
 	metav1.Object
@@ -38,10 +23,10 @@ type Object interface {
 type Result struct {
 	Refusals, Warnings []keys.Finding
 
-	// Namespace has ProjectLabel, which the policies of shared networks require.
+	// Namespace has projects.ProjectLabel, which the policies of shared networks require.
 	Namespace *corev1.Namespace
 	// SharedNamespaces has a namespace for each network that other projects can join. They belong to no project: create
-	// them if they are missing, and refuse an existing one without SharedNetworkLabel.
+	// them if they are missing, and refuse an existing one without projects.SharedNetworkLabel.
 	SharedNamespaces []*corev1.Namespace
 	// Networks has the NetworkPolicies of the networks. Write them before any workload.
 	Networks []Object
@@ -56,13 +41,13 @@ type Result struct {
 
 // Workload is a Deployment or a Job. It runs one service, and the services that join it by `network_mode: service:`.
 type Workload struct {
-	// Name is the name of Object and of its headless Service, and the value of ServiceLabel.
+	// Name is the name of Object and of its headless Service, and the value of projects.ServiceLabel.
 	Name string
 	// Object is an *appsv1.Deployment or a *batchv1.Job. A container may list one containerPort with several host ports,
 	// which server-side apply rejects: write such an object by create and update.
 	Object Object
 	// Support has the Secrets, NetworkPolicies, Services and Ingresses of the workload. Write them before Object. The Services
-	// with OwnerLabel are in SharedNamespaces.
+	// with projects.OwnerLabel are in SharedNamespaces.
 	Support  []Object
 	Services []Service
 	// DependsOn lists the services of earlier workloads for which the caller must wait.

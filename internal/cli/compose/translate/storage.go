@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/cli/compose/names"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -18,7 +19,7 @@ import (
 // storage decides where the data of the project's mounts are.
 type storage struct {
 	*translation
-	// claimNames has the names of claims, and claimOf the name for each value of SourceAnnotation.
+	// claimNames has the names of claims, and claimOf the name for each value of projects.SourceAnnotation.
 	claimNames names.Set
 	claimOf    map[string]string
 	// mounts caches mountsOf.
@@ -48,7 +49,7 @@ func newStorage(t *translation) *storage {
 		binds:       map[string]decision{},
 	}
 	for _, c := range t.opts.Claims {
-		if source := c.Annotations[SourceAnnotation]; source != "" {
+		if source := c.Annotations[projects.SourceAnnotation]; source != "" {
 			s.claimNames.Reserve(c.Name, source)
 			// A copy of a claim may have its annotation. The choice must not depend on the order of the list.
 			if first := s.claimOf[source]; first == "" || s.existing(first).CreationTimestamp.After(c.CreationTimestamp.Time) {
@@ -110,7 +111,7 @@ func (s *storage) addClaim(source, name string, c Claim) Claim {
 			StorageClassName: &class,
 		},
 	}
-	c.Object.Annotations = map[string]string{SourceAnnotation: source, claims.Grow: "true"}
+	c.Object.Annotations = map[string]string{projects.SourceAnnotation: source, claims.Grow: "true"}
 	s.out.Claims = append(s.out.Claims, c)
 	return c
 }

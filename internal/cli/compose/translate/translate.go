@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/cli/compose/keys"
 	"github.com/wherry-project/wherry/internal/cli/compose/names"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
@@ -22,7 +23,7 @@ import (
 // Namespace returns the default namespace of a project.
 func Namespace(project string) string { return names.Label(project) }
 
-// ProjectLabelValue returns the value of ProjectLabel: the project's name, if that is a valid value.
+// ProjectLabelValue returns the value of projects.ProjectLabel: the project's name, if that is a valid value.
 func ProjectLabelValue(project string) string {
 	if len(validation.IsValidLabelValue(project)) == 0 {
 		return project
@@ -134,7 +135,7 @@ func core(kind string) metav1.TypeMeta { return metav1.TypeMeta{APIVersion: "v1"
 
 // meta returns the metadata of an object of the project.
 func (t *translation) meta(name string) metav1.ObjectMeta {
-	labels := map[string]string{ProjectLabel: ProjectLabelValue(t.project.Name)}
+	labels := map[string]string{projects.ProjectLabel: ProjectLabelValue(t.project.Name)}
 	return metav1.ObjectMeta{Name: name, Namespace: t.opts.Namespace, Labels: labels}
 }
 
