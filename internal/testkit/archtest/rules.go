@@ -20,8 +20,6 @@ type Rules struct {
 	OwnPaths string
 	// MessageReaders lists the packages that may search a field Message.
 	MessageReaders string
-	// LargeTypes lists the types, as package.Type, that still have too many methods.
-	LargeTypes string
 	// Sole maps a module, or one of our packages, to the only packages that may import it.
 	Sole map[string]string
 	// Programs maps each folder of cmd/ to the packages that the program must not link, even indirectly.
@@ -170,8 +168,6 @@ func Wherry() Rules {
 		OwnPaths: `runtime/shim runtime/images`,
 		// libct passes its system call filter through a debug message of libcontainer.
 		MessageReaders: `base/messages runtime/runc/libct`,
-		// Each is about to be replaced. Do not add to this list.
-		LargeTypes: `cli/compose/deploy.plan`,
 		Sole: map[string]string{
 			"github.com/google/nftables":            "network/nft",
 			"github.com/vishvananda/netlink":        "netns network/link",

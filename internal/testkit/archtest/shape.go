@@ -58,7 +58,7 @@ func (b *body) methodCounts() {
 		receiver, _, _ := strings.Cut(strings.TrimPrefix(types.ExprString(fn.Recv.List[0].Type), "*"), "[")
 		name := b.source.dir + "." + receiver
 		b.methods[name]++
-		if b.methods[name] == maxMethods+1 && !lists(b.rules.LargeTypes, name) {
+		if b.methods[name] == maxMethods+1 {
 			b.report(b.source, b.line(fn), "%s has more than %d methods: split it into parts that own their state", receiver, maxMethods)
 		}
 	}

@@ -31,10 +31,21 @@ func (a access) String() string { return oneLine(a.service + ": " + a.text) }
 // oneLine keeps a text from adding lines to the output, or from pushing other lines off the screen.
 func oneLine(text string) string { return strings.ReplaceAll(text, "\n", `\n`) }
 
+// accessPlan is the part of a plan that shows what the services can reach, and asks the user.
+type accessPlan struct {
+	*request
+	site     *sitePlan
+	services *servicePlan
+	changes  *objectPlan
+	data     *dataPlan
+
+	shown []access
+}
+
 // showAccess prints the host paths and privileges of new pods, the local files that the cluster gets, and what the builds
 // among the pending images can reach. If there is a terminal, the user has to agree to all that no earlier Up has shown.
 // A second call prints only what has been added since.
-func (p *plan) showAccess(ctx context.Context, pending []need) error {
+func (p *accessPlan) showAccess(ctx context.Context, pending []need) error {
 	all, err := p.allAccess(pending)
 	if err != nil {
 		return err
@@ -44,7 +55,7 @@ func (p *plan) showAccess(ctx context.Context, pending []need) error {
 	asked := filter.Slice(all, p.needsConsent)
 	for i, a := range slices.Concat(filter.Slice(all, func(a access) bool { return !p.needsConsent(a) }), asked) {
 		if i == 0 {
-			p.out.printf("On node %s, the services get:", p.node.Name)
+			p.out.printf("On node %s, the services get:", p.site.node.Name)
 		}
 		p.out.printf("  %v", a)
 	}
@@ -58,7 +69,7 @@ func (p *plan) showAccess(ctx context.Context, pending []need) error {
 }
 
 // needsConsent reports whether the user has to agree to an access.
-func (p *plan) needsConsent(a access) bool {
+func (p *accessPlan) needsConsent(a access) bool {
 	if a.harmless {
 		return false
 	}
@@ -66,8 +77,8 @@ func (p *plan) needsConsent(a access) bool {
 	return !granted
 }
 
-func (p *plan) allAccess(pending []need) ([]access, error) {
-	templates, err := p.newTemplates()
+func (p *accessPlan) allAccess(pending []need) ([]access, error) {
+	templates, err := p.changes.newTemplates()
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +91,7 @@ func (p *plan) allAccess(pending []need) ([]access, error) {
 	for _, w := range templates {
 		all = slices.Concat(all, p.accessOf(w), p.filesSent(w))
 	}
-	for _, w := range p.wanted { // a symbolic link can appear while the template stays the same
+	for _, w := range p.changes.wanted { // a symbolic link can appear while the template stays the same
 		all = append(all, filter.Slice(p.accessOf(w), p.needsConsent)...)
 	}
 	for _, n := range filter.Slice(pending, func(n need) bool { return n.build }) {
@@ -89,7 +100,7 @@ func (p *plan) allAccess(pending []need) ([]access, error) {
 	return all, nil
 }
 
-func (p *plan) accessOf(w *workload) []access {
+func (p *accessPlan) accessOf(w *workload) []access {
 	var all []access
 	spec := &w.template.Spec
 	var options map[string]podspec.Options
@@ -115,7 +126,7 @@ func (p *plan) accessOf(w *workload) []access {
 			}
 		}
 	}
-	t, _, _ := p.result.Find(w.Services[0].Name)
+	t, _, _ := p.services.result.Find(w.Services[0].Name)
 	for _, o := range t.Support {
 		if o.GetLabels()[projects.OwnerLabel] != "" {
 			all = append(all, access{service: w.Services[0].Name, text: "the services of other projects in " + o.GetNamespace()})
@@ -155,9 +166,9 @@ func privileges(spec *corev1.PodSpec, c corev1.Container, options podspec.Option
 	return texts
 }
 
-func (p *plan) hostPathAccess(service, path string, m corev1.VolumeMount) access {
+func (p *accessPlan) hostPathAccess(service, path string, m corev1.VolumeMount) access {
 	a := access{service: service, text: fmt.Sprintf("host path %q", path)}
-	if p.local {
+	if p.site.local {
 		a = p.localAccess(service, "host path", path)
 	}
 	if a.harmless && hasLink(path, p.file.Home) { // the node follows it later, and has another /proc/self
@@ -182,9 +193,9 @@ func (p *plan) hostPathAccess(service, path string, m corev1.VolumeMount) access
 
 // writerAbove returns a service that can write to a parent of a host path, or "". Such a service could replace a part of the path by
 // a symbolic link, and so redirect the mount. A service that mounts / does not count, because it can reach every file already.
-func (p *plan) writerAbove(path string) string {
+func (p *accessPlan) writerAbove(path string) string {
 	all := slices.Clone(p.record.Mounts)
-	for _, m := range p.full.Mounts {
+	for _, m := range p.services.full.Mounts {
 		all = append(all, mount{Service: m.Service, ReadOnly: m.ReadOnly, HostPath: m.HostPath})
 	}
 	var writers []string

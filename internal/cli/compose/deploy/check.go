@@ -29,60 +29,26 @@ const (
 	concurrency = 16
 )
 
-// check translates the project with the images that are known, and returns all refusals at once.
-func (p *plan) check(ctx context.Context, also Refusals) error {
-	p.translate(false)
-	p.refusals = nil
-	p.warnings = nil
-	for _, f := range p.result.Refusals {
-		p.refusals.add("%v", f)
-	}
-	complete := len(p.refusals) == 0
-	p.refusals = slices.Concat(p.refusals, p.backups.refusals, also)
-	if err := p.arrange(); err != nil {
-		return err
-	}
-	templates, err := p.newTemplates()
-	if err != nil {
-		return err
-	}
-	missing, err := p.checkNamespaces(ctx)
-	if err != nil {
-		return err
-	}
-	p.checkOwners()
-	p.checkExisting()
-	p.checkSwitch()
-	if err := p.planData(ctx); err != nil {
-		return err
-	}
-	if err := p.checkPods(ctx, templates, missing); err != nil {
-		return err
-	}
-	if err := p.checkLoadBalancers(ctx); err != nil {
-		return err
-	}
-	if complete {
-		if err := p.dryRun(ctx, missing); err != nil {
-			return err
-		}
-	}
-	if len(p.refusals) > 0 {
-		return Refusals(unique(p.refusals))
-	}
-	return nil
+// preflight asks the cluster whether it would accept the objects of a plan.
+type preflight struct {
+	*request
+	found    *findings
+	services *servicePlan
+	changes  *objectPlan
+	data     *dataPlan
+	ports    *portCheck
 }
 
 // checkNamespaces returns the names of the namespaces that Up has to create.
-func (p *plan) checkNamespaces(ctx context.Context) ([]string, error) {
+func (p *preflight) checkNamespaces(ctx context.Context) ([]string, error) {
 	var missing []string
 	if p.namespace == nil {
 		missing = append(missing, p.Namespace)
-	} else if len(p.result.SharedNamespaces) > 0 && !p.scope.owns(p.namespace) {
-		p.refusals.add("an external network admits only the namespaces of Compose projects: run `wherry label namespace %s %s=%s`",
+	} else if len(p.services.result.SharedNamespaces) > 0 && !p.scope.owns(p.namespace) {
+		p.found.refuse("an external network admits only the namespaces of Compose projects: run `wherry label namespace %s %s=%s`",
 			p.Namespace, projects.ProjectLabel, p.scope.label())
 	}
-	for _, shared := range p.result.SharedNamespaces {
+	for _, shared := range p.services.result.SharedNamespaces {
 		live, err := optional(p.Kube.CoreV1().Namespaces().Get(ctx, shared.Name, metav1.GetOptions{}))
 		switch {
 		case err != nil:
@@ -90,7 +56,7 @@ func (p *plan) checkNamespaces(ctx context.Context) ([]string, error) {
 		case live == nil:
 			missing = append(missing, shared.Name)
 		case !metav1.HasLabel(live.ObjectMeta, projects.SharedNetworkLabel):
-			p.refusals.add("namespace %s exists, and is not that of a shared network: give the network another name", shared.Name)
+			p.found.refuse("namespace %s exists, and is not that of a shared network: give the network another name", shared.Name)
 		default:
 			if err := p.store.list(ctx, p.state, key{kind: serviceKind, namespace: shared.Name}, ""); err != nil {
 				return nil, err
@@ -103,35 +69,27 @@ func (p *plan) checkNamespaces(ctx context.Context) ([]string, error) {
 	others, err := records(ctx, p.Kube, metav1.NamespaceAll)
 	for _, other := range others {
 		if other.Project == p.Name {
-			p.refusals.add("project %s has its data in namespace %s: pass `-n %[2]s`, or `-n %[3]s` for a second, empty instance",
+			p.found.refuse("project %s has its data in namespace %s: pass `-n %[2]s`, or `-n %[3]s` for a second, empty instance",
 				p.Name, other.namespace, p.Namespace)
 		}
 	}
 	return missing, err
 }
 
-func (p *plan) allObjects() []*object {
-	all := slices.Clone(p.support)
-	for _, w := range p.wanted {
-		all = append(all, w.object)
-	}
-	return all
-}
-
-func (p *plan) checkOwners() {
-	for _, o := range p.allObjects() {
+func (p *preflight) checkOwners() {
+	for _, o := range p.changes.allObjects() {
 		switch live := p.objects[keyOf(o)]; {
 		case live == nil:
 		case !p.scope.owns(live):
-			p.refusals.add("%v exists, and is not of this project: rename the service, or delete that object", keyOf(o))
+			p.found.refuse("%v exists, and is not of this project: rename the service, or delete that object", keyOf(o))
 		case live.GetDeletionTimestamp() != nil:
-			p.refusals.add("%v is being deleted: repeat the command when it is gone", keyOf(o))
+			p.found.refuse("%v is being deleted: repeat the command when it is gone", keyOf(o))
 		}
 	}
 }
 
 // checkPods checks what the node and Pod Security will say to new pods.
-func (p *plan) checkPods(ctx context.Context, templates []*workload, missing []string) error {
+func (p *preflight) checkPods(ctx context.Context, templates []*workload, missing []string) error {
 	if len(templates) == 0 {
 		return nil
 	}
@@ -152,10 +110,10 @@ func (p *plan) checkPods(ctx context.Context, templates []*workload, missing []s
 			return err
 		}
 	}
-	return p.checkHostPorts(ctx, filter.Slice(templates, func(w *workload) bool { return p.publishes || !w.has(p.oneOff) }))
+	return p.ports.checkHostPorts(ctx, filter.Slice(templates, func(w *workload) bool { return p.publishes || !w.has(p.oneOff) }))
 }
 
-func (p *plan) checkSysctls(templates []*workload, allowed podspec.Sysctls, hasSettings bool) {
+func (p *preflight) checkSysctls(templates []*workload, allowed podspec.Sysctls, hasSettings bool) {
 	var needed, services []string
 	for _, w := range templates {
 		spec := w.template.Spec.DeepCopy()
@@ -165,7 +123,7 @@ func (p *plan) checkSysctls(templates []*workload, allowed podspec.Sysctls, hasS
 		for _, sysctl := range spec.SecurityContext.Sysctls {
 			spec.SecurityContext.Sysctls = []corev1.Sysctl{sysctl}
 			if err := podspec.CheckSysctls(spec, podspec.Sysctls(sysctl.Name)); err != nil {
-				p.refusals.add("services.%s.sysctls: %v", w.Services[0].Name, err)
+				p.found.refuse("services.%s.sysctls: %v", w.Services[0].Name, err)
 			} else if podspec.CheckSysctls(spec, allowed) != nil {
 				needed = append(needed, podspec.DottedSysctl(sysctl.Name))
 				services = append(services, w.Services[0].Name)
@@ -183,11 +141,11 @@ func (p *plan) checkSysctls(templates []*workload, allowed podspec.Sysctls, hasS
 		patch, _ := json.Marshal(map[string]any{"data": map[string]string{setting: value}}) // strings always marshal
 		command = []string{"patch", "configmap", settings.Key.Name, "-p", string(patch)}
 	}
-	p.refusals.add("services.%s.sysctls: the cluster does not allow %s; to allow that for all pods, run `wherry -n %s %s`",
+	p.found.refuse("services.%s.sysctls: the cluster does not allow %s; to allow that for all pods, run `wherry -n %s %s`",
 		strings.Join(unique(services), ","), list, settings.Key.Namespace, translate.ShellLine(command...))
 }
 
-func (p *plan) checkPodSecurity(ctx context.Context, w *workload, namespace string) error {
+func (p *preflight) checkPodSecurity(ctx context.Context, w *workload, namespace string) error {
 	pod := &corev1.Pod{ObjectMeta: w.template.ObjectMeta, Spec: w.template.Spec}
 	pod.GenerateName = w.GetName() + "-"
 	_, err := p.Kube.CoreV1().Pods(namespace).Create(ctx, pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
@@ -198,7 +156,7 @@ func (p *plan) checkPodSecurity(ctx context.Context, w *workload, namespace stri
 	if p.namespace == nil {
 		remedy = fmt.Sprintf("wherry create namespace %s && %s %s=%s", p.Namespace, remedy, projects.ProjectLabel, p.scope.label())
 	}
-	p.refusals.add("services.%s: %v; to lift Pod Security for this project, run `%s`", w.Services[0].Name, err, remedy)
+	p.found.refuse("services.%s: %v; to lift Pod Security for this project, run `%s`", w.Services[0].Name, err, remedy)
 	return nil
 }
 
@@ -215,7 +173,7 @@ func dryRunNamespace(namespace string, missing []string) string {
 }
 
 // dryRun has the API check all writes.
-func (p *plan) dryRun(ctx context.Context, missing []string) error {
+func (p *preflight) dryRun(ctx context.Context, missing []string) error {
 	var mu sync.Mutex
 	var refusals Refusals
 	g, ctx := errgroup.WithContext(ctx)
@@ -235,12 +193,12 @@ func (p *plan) dryRun(ctx context.Context, missing []string) error {
 		})
 	}
 	dry := []string{metav1.DryRunAll}
-	for _, o := range filter.Slice(p.allObjects(), p.differs) {
+	for _, o := range filter.Slice(p.changes.allObjects(), p.changes.differs) {
 		moved := o.DeepCopy()
 		moved.SetNamespace(dryRunNamespace(o.GetNamespace(), missing))
-		try(keyOf(o).String(), func() error { return p.write(ctx, moved, dry) })
+		try(keyOf(o).String(), func() error { return p.changes.write(ctx, moved, dry) })
 	}
-	for _, f := range p.fills {
+	for _, f := range p.data.fills {
 		claim := f.claim.DeepCopy()
 		claim.Namespace = dryRunNamespace(p.Namespace, missing)
 		try("claim "+claim.Name, func() error {
@@ -250,6 +208,6 @@ func (p *plan) dryRun(ctx context.Context, missing []string) error {
 	}
 	err := g.Wait()
 	slices.Sort(refusals)
-	p.refusals = append(p.refusals, refusals...)
+	p.found.refusals = append(p.found.refusals, refusals...)
 	return err
 }

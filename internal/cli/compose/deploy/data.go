@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -61,30 +60,20 @@ func (o UpOptions) decide(names ...string) (_ decision, byName bool) {
 	}
 }
 
-// mounts returns the selected services' mounts as the record has them.
-func (p *plan) mounts() []mount {
-	var all []mount
-	for _, t := range p.result.Mounts {
-		m := mount{Service: t.Service, Target: t.Target, ReadOnly: t.ReadOnly, HostPath: t.HostPath, Claim: t.Claim, SubPath: t.SubPath}
-		if t.HostPath != "" {
-			m.Node = p.node.Name
-			m.ByOptions = t.Source == ""
-		}
-		for _, c := range p.result.Claims {
-			if c.Object.Name == t.Claim {
-				m.Volume = c.DockerName
-				m.Disposable = t.Source == "" && c.From == "" && !c.External
-			}
-		}
-		if m.HostPath != "" || m.Claim != "" {
-			all = append(all, m)
-		}
-	}
-	return all
+// dataPlan is the part of a plan that decides where the claims get their data.
+type dataPlan struct {
+	*request
+	found    *findings
+	site     *sitePlan
+	services *servicePlan
+	backups  *backupPlan
+	changes  *objectPlan
+
+	fills []fill
 }
 
 // former returns where a mount had its data at the last Up, if that is another place, and the data may still be there.
-func (p *plan) former(m mount) (mount, bool) {
+func (p *dataPlan) former(m mount) (mount, bool) {
 	for _, old := range p.record.Mounts {
 		sameMount := old.Service == m.Service && old.Target == m.Target
 		hasData := p.claims[old.Claim] != nil || old.writesDataToNode()
@@ -96,19 +85,19 @@ func (p *plan) former(m mount) (mount, bool) {
 }
 
 // planData decides where each claim gets its data. It refuses whatever would start a service without the data that it had.
-func (p *plan) planData(ctx context.Context) error {
+func (p *dataPlan) planData(ctx context.Context) error {
 	p.fills = nil
-	mounts := p.mounts()
+	mounts := p.services.mounts()
 	inventory := sync.OnceValues(func() (docker.Inventory, error) {
 		var names []string
-		for _, c := range p.result.Claims {
+		for _, c := range p.services.result.Claims {
 			if c.DockerName != "" {
 				names = append(names, c.DockerName)
 			}
 		}
 		return p.Engine.Inventory(ctx, p.Name, names)
 	})
-	for _, c := range p.result.Claims {
+	for _, c := range p.services.result.Claims {
 		live := p.claims[c.Object.Name]
 		if live != nil {
 			if err := p.checkClaim(ctx, c, live); err != nil {
@@ -134,33 +123,33 @@ func (p *plan) planData(ctx context.Context) error {
 }
 
 // checkClaim checks a claim that exists.
-func (p *plan) checkClaim(ctx context.Context, c translate.Claim, live *corev1.PersistentVolumeClaim) error {
+func (p *dataPlan) checkClaim(ctx context.Context, c translate.Claim, live *corev1.PersistentVolumeClaim) error {
 	switch {
 	case live.DeletionTimestamp != nil:
-		p.refusals.add("claim %s is being deleted: `wherry -n %s restore pvc/%[1]s` says how to keep its data", live.Name, p.Namespace)
+		p.found.refuse("claim %s is being deleted: `wherry -n %s restore pvc/%[1]s` says how to keep its data", live.Name, p.Namespace)
 	case !p.scope.owns(live) && !c.External && !p.scope.owns(p.namespace):
-		p.refusals.add("claim %s exists, and is not of this project: rename the volume, or declare it as external", live.Name)
+		p.found.refuse("claim %s exists, and is not of this project: rename the volume, or declare it as external", live.Name)
 	}
 	if p.replicated() {
 		return p.checkReplicated(ctx, live)
 	}
-	if p.record.Node == p.node.Name && slices.ContainsFunc(p.record.Mounts, func(m mount) bool { return m.Claim == live.Name }) &&
-		!slices.ContainsFunc(p.wanted, p.replacesPods) {
+	if p.record.Node == p.site.node.Name && slices.ContainsFunc(p.record.Mounts, func(m mount) bool { return m.Claim == live.Name }) &&
+		!slices.ContainsFunc(p.changes.wanted, p.changes.replacesPods) {
 		return nil
 	}
 	pv, err := volumeOf(ctx, p.Kube, live)
 	if pv == nil || err != nil {
 		return err
 	}
-	if node := claims.LocalNode(pv); node != "" && node != p.node.Name {
-		p.refusals.add("claim %s is on node %s, not on %s: pass `--node %[2]s`, or run `wherry compose down` and "+
-			"`wherry -n %[4]s volume move %[1]s %[3]s`", live.Name, node, p.node.Name, p.Namespace)
+	if node := claims.LocalNode(pv); node != "" && node != p.site.node.Name {
+		p.found.refuse("claim %s is on node %s, not on %s: pass `--node %[2]s`, or run `wherry compose down` and "+
+			"`wherry -n %[4]s volume move %[1]s %[3]s`", live.Name, node, p.site.node.Name, p.Namespace)
 	}
 	return nil
 }
 
 // planClaim plans a claim that is missing, or whose import was interrupted. mounts are its mounts.
-func (p *plan) planClaim(c translate.Claim, mounts []mount, inventory func() (docker.Inventory, error)) {
+func (p *dataPlan) planClaim(c translate.Claim, mounts []mount, inventory func() (docker.Inventory, error)) {
 	name := c.Object.Name
 	flagName := cmp.Or(c.Volume, name)
 	choice, byName := p.options.decide(name, c.Volume, c.DockerName)
@@ -176,7 +165,7 @@ func (p *plan) planClaim(c translate.Claim, mounts []mount, inventory func() (do
 	emptyByName := choice == startEmpty && byName
 	switch {
 	case wasUsed && !exists && !byName: // a flag for all volumes is no consent to the loss of this claim
-		p.refusals.add("claim %s, which had the data of service %s, is gone: bring it back with `wherry -n %s restore pvc/%[1]s`, "+
+		p.found.refuse("claim %s, which had the data of service %s, is gone: bring it back with `wherry -n %s restore pvc/%[1]s`, "+
 			"or pass --empty=%[4]s", name, mounts[0].Service, p.Namespace, flagName)
 	case c.From != "" && !emptyByName:
 		p.planUpload(c, old, choice)
@@ -187,7 +176,7 @@ func (p *plan) planClaim(c translate.Claim, mounts []mount, inventory func() (do
 	case moved && choice == doImport:
 		p.planMove(c, old, mounts)
 	case moved:
-		p.refusals.add("service %s had %s in %s, and volume %s would be empty: pass --import=%[4]s to copy the data, or --empty=%[4]s",
+		p.found.refuse("service %s had %s in %s, and volume %s would be empty: pass --import=%[4]s to copy the data, or --empty=%[4]s",
 			old.Service, old.Target, old.source(), flagName)
 	default:
 		p.planFromDocker(c, mounts, inventory)
@@ -195,16 +184,16 @@ func (p *plan) planClaim(c translate.Claim, mounts []mount, inventory func() (do
 }
 
 // planUpload plans the claim of a bind mount. old is the mount's former place, if it had one.
-func (p *plan) planUpload(c translate.Claim, old mount, choice decision) {
-	uploadsFormerData := p.local && old.Node == p.node.Name && project.Within(old.HostPath, c.From)
+func (p *dataPlan) planUpload(c translate.Claim, old mount, choice decision) {
+	uploadsFormerData := p.site.local && old.Node == p.site.node.Name && project.Within(old.HostPath, c.From)
 	switch {
 	case choice == startEmpty:
 	case old.HostPath != "" && !uploadsFormerData: // the service would continue with other files than it has written
-		p.refusals.add("service %s has %s in %s, but claim %s would get %s of this machine: run the command where the data are, "+
+		p.found.refuse("service %s has %s in %s, but claim %s would get %s of this machine: run the command where the data are, "+
 			"or pass --empty", old.Service, old.Target, old.source(), c.Object.Name, c.From)
 		return
 	case old.Claim != "" && !hasFiles(c.From):
-		p.refusals.add("service %s had %s in %s, and %s is empty: fill it with `wherry -n %s volume export %s %[4]s`, or pass --empty",
+		p.found.refuse("service %s had %s in %s, and %s is empty: fill it with `wherry -n %s volume export %s %[4]s`, or pass --empty",
 			old.Service, old.Target, old.source(), c.From, p.Namespace, old.Claim)
 		return
 	}
@@ -215,22 +204,22 @@ func (p *plan) planUpload(c translate.Claim, old mount, choice decision) {
 	p.addImport(c, fill{claim: c.Object, path: c.From, bind: true})
 }
 
-func (p *plan) addEmpty(c translate.Claim) {
+func (p *dataPlan) addEmpty(c translate.Claim) {
 	if p.claims[c.Object.Name] == nil {
 		p.fills = append(p.fills, fill{claim: c.Object})
 	}
 }
 
-func (p *plan) addImport(c translate.Claim, f fill) {
+func (p *dataPlan) addImport(c translate.Claim, f fill) {
 	bytes, err := measure(f.path)
 	if err != nil {
-		p.refusals.add("the data for claim %s cannot be read: %v; use sudo, or fill the claim with `wherry -n %s volume import %[1]s`",
+		p.found.refuse("the data for claim %s cannot be read: %v; use sudo, or fill the claim with `wherry -n %s volume import %[1]s`",
 			c.Object.Name, err, p.Namespace)
 		return
 	}
 	c.Fit(bytes)
 	if size := c.Object.Spec.Resources.Requests.Storage(); p.claims[c.Object.Name] == nil && bytes > size.Value() {
-		p.refusals.add("claim %s would have %v, but %s has %v: raise --size", c.Object.Name, size, f.path, quantity(bytes))
+		p.found.refuse("claim %s would have %v, but %s has %v: raise --size", c.Object.Name, size, f.path, quantity(bytes))
 	}
 	p.fills = append(p.fills, f)
 }
@@ -240,11 +229,11 @@ func quantity(bytes int64) *resource.Quantity {
 }
 
 // planMove plans a claim that gets the data of a mount's former place.
-func (p *plan) planMove(c translate.Claim, old mount, mounts []mount) {
+func (p *dataPlan) planMove(c translate.Claim, old mount, mounts []mount) {
 	source := p.claims[old.Claim]
 	switch {
 	case old.SubPath != "" || slices.ContainsFunc(mounts, func(m mount) bool { return m.SubPath != "" }):
-		p.refusals.add("--import cannot copy %s into a part of claim %s: use `wherry volume export` and `wherry volume import`",
+		p.found.refuse("--import cannot copy %s into a part of claim %s: use `wherry volume export` and `wherry volume import`",
 			old.source(), c.Object.Name)
 	case source != nil && p.claims[c.Object.Name] == nil:
 		requests := c.Object.Spec.Resources.Requests
@@ -254,20 +243,20 @@ func (p *plan) planMove(c translate.Claim, old mount, mounts []mount) {
 		c.Object.Spec.DataSource = &corev1.TypedLocalObjectReference{Kind: "PersistentVolumeClaim", Name: source.Name}
 		p.fills = append(p.fills, fill{claim: c.Object})
 	case source != nil:
-	case !p.local || old.Node != p.node.Name:
-		p.refusals.add("--import cannot read %s: run the command on that node", old.source())
+	case !p.site.local || old.Node != p.site.node.Name:
+		p.found.refuse("--import cannot read %s: run the command on that node", old.source())
 	default:
 		p.addImport(c, fill{claim: c.Object, path: old.HostPath})
 	}
 }
 
 // planFromDocker plans a claim that may have a predecessor in this machine's Docker.
-func (p *plan) planFromDocker(c translate.Claim, mounts []mount, inventory func() (docker.Inventory, error)) {
+func (p *dataPlan) planFromDocker(c translate.Claim, mounts []mount, inventory func() (docker.Inventory, error)) {
 	name := cmp.Or(c.Volume, c.Object.Name)
 	choice, byName := p.options.decide(c.Object.Name, c.Volume, c.DockerName)
 	all, err := inventory()
 	if err != nil {
-		p.refusals.add("Docker may have data for volume %s, but %v: use sudo, or pass --empty=%[1]s", name, err)
+		p.found.refuse("Docker may have data for volume %s, but %v: use sudo, or pass --empty=%[1]s", name, err)
 		return
 	}
 	volume, found := all.Named[c.DockerName]
@@ -279,20 +268,20 @@ func (p *plan) planFromDocker(c translate.Claim, mounts []mount, inventory func(
 	switch {
 	case !found && p.claims[c.Object.Name] != nil:
 	case !found && c.External:
-		p.refusals.add("external volume %s not found: create claim %s with `wherry -n %s volume import`, or pass --empty=%[1]s",
+		p.found.refuse("external volume %s not found: create claim %s with `wherry -n %s volume import`, or pass --empty=%[1]s",
 			name, c.Object.Name, p.Namespace)
 	case !found && byName:
-		p.refusals.add("--import=%s: Docker has no such volume on this machine", name)
+		p.found.refuse("--import=%s: Docker has no such volume on this machine", name)
 	case !found:
 		if choice == doImport {
-			p.warnings = append(p.warnings, fmt.Sprintf("volume %s starts empty: Docker has no such volume on this machine", name))
+			p.found.warn("volume %s starts empty: Docker has no such volume on this machine", name)
 		}
 		p.addEmpty(c)
 	case choice != doImport:
-		p.refusals.add("Docker has the volume %s on this machine: pass --import=%s to copy its data, or --empty=%[2]s to start without them",
-			volume.Name, name)
+		p.found.refuse("Docker has the volume %s on this machine: pass --import=%s to copy its data, "+
+			"or --empty=%[2]s to start without them", volume.Name, name)
 	case len(volume.Running) > 0:
-		p.refusals.add("Docker's volume %s is in use: stop %s first, for example with `docker compose stop`",
+		p.found.refuse("Docker's volume %s is in use: stop %s first, for example with `docker compose stop`",
 			volume.Name, strings.Join(volume.Running, ", "))
 	default:
 		p.addImport(c, fill{claim: c.Object, path: volume.Dir})
@@ -300,23 +289,23 @@ func (p *plan) planFromDocker(c translate.Claim, mounts []mount, inventory func(
 }
 
 // checkMount checks a mount whose data Up does not bring.
-func (p *plan) checkMount(m mount) {
+func (p *dataPlan) checkMount(m mount) {
 	old, moved := p.former(m)
 	choice, _ := p.options.decide(m.Service, m.Claim)
 	isNew := !slices.ContainsFunc(p.record.Mounts, func(r mount) bool { return r.source() == m.source() })
-	onOtherHost := m.HostPath != "" && !p.local
-	bindsLocalPath := m.HostPath != "" && p.local && !m.ByOptions
+	onOtherHost := m.HostPath != "" && !p.site.local
+	bindsLocalPath := m.HostPath != "" && p.site.local && !m.ByOptions
 	switch {
 	case m.ReadOnly || !hostdirs.MayHaveData(m.HostPath):
 	case moved && choice != startEmpty && p.leavesData(old, m):
-		p.refusals.add("service %s had %s in %s, and would leave these data behind: if %s has what it needs, pass --empty=%[1]s",
+		p.found.refuse("service %s had %s in %s, and would leave these data behind: if %s has what it needs, pass --empty=%[1]s",
 			m.Service, m.Target, old.source(), m.source())
 	case isNew && onOtherHost && hasFiles(m.HostPath):
-		p.warnings = append(p.warnings, fmt.Sprintf("service %s gets %s, not the files of this machine; --copy %s sends them",
-			m.Service, m.source(), translate.ShellLine(m.HostPath)))
+		p.found.warn("service %s gets %s, not the files of this machine; --copy %s sends them",
+			m.Service, m.source(), translate.ShellLine(m.HostPath))
 	case !isNew && bindsLocalPath && isMissing(m.HostPath):
-		p.warnings = append(p.warnings, fmt.Sprintf("%s, which had data of service %s, is gone, so the service gets an empty directory",
-			m.HostPath, m.Service))
+		p.found.warn("%s, which had data of service %s, is gone, so the service gets an empty directory",
+			m.HostPath, m.Service)
 	}
 	if !isNew && !m.ReadOnly && hostdirs.MayHaveData(m.HostPath) {
 		p.checkOrphans(m)
@@ -324,7 +313,7 @@ func (p *plan) checkMount(m mount) {
 }
 
 // leavesData reports whether data may stay behind when a mount changes to a host path, or to a claim that exists.
-func (p *plan) leavesData(old, m mount) bool {
+func (p *dataPlan) leavesData(old, m mount) bool {
 	if m.Claim != "" {
 		claim := p.claims[m.Claim]
 		filled := slices.ContainsFunc(p.fills, func(f fill) bool { return f.claim.Name == m.Claim })
@@ -334,10 +323,10 @@ func (p *plan) leavesData(old, m mount) bool {
 		isPendingClone := old.Claim != "" && claims.SourceOf(claim) == old.Claim && claim.Spec.VolumeName == ""
 		return !isPendingClone
 	}
-	if p.local && p.record.Backups[old.HostPath].included() && old.HostPath == m.HostPath && p.backups.wasRemoved[old.Node] {
+	if p.site.local && p.record.Backups[old.HostPath].included() && old.HostPath == m.HostPath && p.backups.wasRemoved[old.Node] {
 		return isMissing(m.HostPath) || isEmpty(m.HostPath) // otherwise a restore has brought it here
 	}
-	visible := p.local && old.Node == p.node.Name
+	visible := p.site.local && old.Node == p.site.node.Name
 	if !visible { // a path that cannot be examined may have data
 		return true
 	}
@@ -347,67 +336,67 @@ func (p *plan) leavesData(old, m mount) bool {
 }
 
 // checkOrphans refuses a new service beside an orphan with the same data, as after the service has been renamed.
-func (p *plan) checkOrphans(m mount) {
+func (p *dataPlan) checkOrphans(m mount) {
 	if live, _ := find(p.workloads, m.Service); live != nil {
 		return
 	}
-	for _, orphan := range orphansOf(p.retained, p.known()) {
+	for _, orphan := range orphansOf(p.changes.retained, p.known()) {
 		shares := func(old mount) bool { return orphan.has(old.Service) && !old.ReadOnly && old.source() == m.source() }
 		if slices.ContainsFunc(p.record.Mounts, shares) {
-			p.refusals.add("service %s would write to %s beside %s, which the file no longer has: pass --remove-orphans",
+			p.found.refuse("service %s would write to %s beside %s, which the file no longer has: pass --remove-orphans",
 				m.Service, m.source(), orphan.Services[0].Name)
 		}
 	}
 }
 
 // usesSource reports whether a workload mounts data that are about to be copied.
-func (p *plan) usesSource(w *workload) bool {
+func (p *dataPlan) usesSource(w *workload) bool {
 	return slices.ContainsFunc(p.fills, func(f fill) bool {
 		copied := func(v corev1.Volume) bool {
-			return p.local && v.HostPath != nil && project.Within(v.HostPath.Path, f.path)
+			return p.site.local && v.HostPath != nil && project.Within(v.HostPath.Path, f.path)
 		}
 		return mountsClaim(&w.template.Spec, claims.SourceOf(f.claim)) || slices.ContainsFunc(w.template.Spec.Volumes, copied)
 	})
 }
 
 // checkReaders refuses a copy of data that a service would continue to use.
-func (p *plan) checkReaders() {
-	for _, w := range filter.Slice(p.retained, p.usesSource) {
-		p.refusals.add("service %s also uses the data that are to be copied: include it in this `up`, or remove it", w.Services[0].Name)
+func (p *dataPlan) checkReaders() {
+	for _, w := range filter.Slice(p.changes.retained, p.usesSource) {
+		p.found.refuse("service %s also uses the data that are to be copied: include it in this `up`, or remove it", w.Services[0].Name)
 	}
 }
 
-func (p *plan) warnOfLocalChanges(c translate.Claim) {
+func (p *dataPlan) warnOfLocalChanges(c translate.Claim) {
 	uploaded, recorded := p.record.Uploaded[c.Object.Name]
 	if recorded && c.From != "" && changedSince(c.From, uploaded) {
-		p.warnings = append(p.warnings, fmt.Sprintf("%s has changed since it was copied to claim %s, which the services use; "+
-			"`wherry -n %s volume import %[2]s --evict` replaces the claim's data", c.From, c.Object.Name, p.Namespace))
+		p.found.warn("%s has changed since it was copied to claim %s, which the services use; "+
+			"`wherry -n %s volume import %[2]s --evict` replaces the claim's data", c.From, c.Object.Name, p.Namespace)
 	}
 }
 
 // warnOfIdleImport warns of --import for a claim that exists, as after a trial with --empty.
-func (p *plan) warnOfIdleImport(c translate.Claim) {
+func (p *dataPlan) warnOfIdleImport(c translate.Claim) {
 	if choice, _ := p.options.decide(c.Object.Name, c.Volume, c.DockerName); choice == doImport && c.From == "" {
-		p.warnings = append(p.warnings, fmt.Sprintf("--import copies nothing into claim %s, which exists; "+
-			"`wherry -n %s volume import %[1]s DIRECTORY --evict` replaces its data", c.Object.Name, p.Namespace))
+		p.found.warn("--import copies nothing into claim %s, which exists; "+
+			"`wherry -n %s volume import %[1]s DIRECTORY --evict` replaces its data", c.Object.Name, p.Namespace)
 	}
 }
 
 // warnOfUnusedClaims names the claims that no service mounts, when a claim is about to start empty.
-func (p *plan) warnOfUnusedClaims() {
+func (p *dataPlan) warnOfUnusedClaims() {
 	if !slices.ContainsFunc(p.fills, func(f fill) bool { return f.path == "" && f.claim.Spec.DataSource == nil }) {
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.claims)) {
-		used := slices.ContainsFunc(p.full.Claims, func(c translate.Claim) bool { return c.Object.Name == name })
+		used := slices.ContainsFunc(p.services.full.Claims, func(c translate.Claim) bool { return c.Object.Name == name })
 		if !used && p.scope.owns(p.claims[name]) && len(p.options.Services) == 0 {
-			p.warnings = append(p.warnings, fmt.Sprintf("claim %s stays with its data, but none of these services uses it", name))
+			p.found.warn("claim %s stays with its data, but none of these services uses it", name)
 		}
 	}
 }
 
 // checkRoom refuses new claims that do not fit on the node.
-func (p *plan) checkRoom(ctx context.Context) error {
+func (p *dataPlan) checkRoom(ctx context.Context) error {
 	var needed int64
 	for _, f := range p.fills {
 		class := claims.ClassOf(f.claim)
@@ -425,10 +414,10 @@ func (p *plan) checkRoom(ctx context.Context) error {
 	}
 	if p.replicated() {
 		p.checkHolders(needed, used)
-	} else if room, known := claims.LocalRoom(p.node, used[p.node.Name]); known && room < needed {
-		p.refusals.add("node %s has %v left for volumes, and the new claims reserve %v%s: let them start smaller with --size, "+
+	} else if room, known := claims.LocalRoom(p.site.node, used[p.site.node.Name]); known && room < needed {
+		p.found.refuse("node %s has %v left for volumes, and the new claims reserve %v%s: let them start smaller with --size, "+
 			"free space there, or choose another node with --node",
-			p.node.Name, quantity(room), quantity(needed), claims.ProtectedHint(p.node, room, needed))
+			p.site.node.Name, quantity(room), quantity(needed), claims.ProtectedHint(p.site.node, room, needed))
 	}
 	return nil
 }

@@ -3,11 +3,8 @@ package deploy
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-
-	"github.com/wherry-project/wherry/internal/base/filter"
 )
 
 func serviceNames(all []*workload) []string {
@@ -20,28 +17,19 @@ func serviceNames(all []*workload) []string {
 	return names
 }
 
-// separateExisting takes the services that exist out of the result, so that their objects and their recorded mounts stay.
-func (p *plan) separateExisting() {
-	selected := p.selected()
-	p.existing = filter.Slice(p.workloads, func(w *workload) bool { return w.has(selected...) })
-	names := serviceNames(p.existing)
-	missing := filter.Slice(selected, func(name string) bool { return !slices.Contains(names, name) })
-	p.result = p.full.Only(append(missing, ""), false) // an empty list would select all services
-}
-
 // checkExisting refuses a new service that would replace the pod of an existing one.
-func (p *plan) checkExisting() {
-	for _, w := range p.existing {
-		if w.has(p.selected()...) {
-			p.refusals.add("services.%s: a new service has to replace its pod; leave out --no-recreate", w.Services[0].Name)
+func (p *preflight) checkExisting() {
+	for _, w := range p.services.existing {
+		if w.has(p.services.selected()...) {
+			p.found.refuse("services.%s: a new service has to replace its pod; leave out --no-recreate", w.Services[0].Name)
 		}
 	}
 }
 
 // createStopped writes the new and changed workloads as Stop would leave them. Unchanged services continue to run.
-func (p *plan) createStopped(ctx context.Context, recreated map[*workload]bool) error {
-	return inOrder(ctx, p.wanted, dependents(p.wanted), func(ctx context.Context, w *workload) error {
-		live := p.predecessor(w)
+func (p *rollout) createStopped(ctx context.Context, recreated map[*workload]bool) error {
+	return inOrder(ctx, p.changes.wanted, dependents(p.changes.wanted), func(ctx context.Context, w *workload) error {
+		live := p.changes.predecessor(w)
 		if live != nil && !recreated[w] {
 			changed := live.GetLabels()[hashKey] != w.GetLabels()[hashKey]
 			if !changed || !live.stopped { // a service that keeps its pods is not stopped for a change
@@ -63,7 +51,7 @@ func (p *plan) createStopped(ctx context.Context, recreated map[*workload]bool) 
 			err = p.runner.stop(ctx, live, p.options.Grace)
 		}
 		if err == nil {
-			err = p.write(ctx, next, nil)
+			err = p.changes.write(ctx, next, nil)
 		}
 		if err != nil {
 			return fmt.Errorf("%v: %w", w.key(), err)

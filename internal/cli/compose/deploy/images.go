@@ -33,10 +33,21 @@ type need struct {
 	pull, build bool
 }
 
+// imagePlan is the part of a plan that finds, pulls and builds the images.
+type imagePlan struct {
+	*request
+	site     *sitePlan
+	services *servicePlan
+
+	logins *logins
+	// present has the images that the node has.
+	present map[string]translate.Image
+}
+
 // needs returns the images of the selected services. If several services have an image, one that builds it stands for all.
-func (p *plan) needs() []need {
+func (p *imagePlan) needs() []need {
 	var all []need
-	for _, w := range p.result.Workloads {
+	for _, w := range p.services.result.Workloads {
 		for _, s := range w.Services {
 			config := p.file.Services[s.Name]
 			for i, image := range s.Images {
@@ -55,7 +66,7 @@ func (p *plan) needs() []need {
 
 // findImages reads the images that the node has. It returns the images to pull or build, and a refusal for each image
 // that is not available.
-func (p *plan) findImages(ctx context.Context) ([]need, Refusals, error) {
+func (p *imagePlan) findImages(ctx context.Context) ([]need, Refusals, error) {
 	var mu sync.Mutex
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(concurrency)
@@ -70,7 +81,7 @@ func (p *plan) findImages(ctx context.Context) ([]need, Refusals, error) {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			p.images[n.image] = image
+			p.present[n.image] = image
 			return err
 		})
 	}
@@ -80,7 +91,7 @@ func (p *plan) findImages(ctx context.Context) ([]need, Refusals, error) {
 	var pending []need
 	var refusals Refusals
 	for _, n := range p.needs() {
-		_, present := p.images[n.image]
+		_, present := p.present[n.image]
 		n.pull, n.build = p.howToGet(n, present)
 		switch {
 		case n.build && !n.pull && p.Engine.Program == "":
@@ -90,14 +101,14 @@ func (p *plan) findImages(ctx context.Context) ([]need, Refusals, error) {
 			pending = append(pending, n)
 		case !present:
 			refusals.add("services.%s.image: node %s lacks %s, which may be neither pulled nor built; load it with `wherry image import`",
-				n.service.Name, p.node.Name, n.image)
+				n.service.Name, p.site.node.Name, n.image)
 		}
 	}
 	return pending, refusals, nil
 }
 
 // howToGet reports whether to pull an image and whether to build it. With both, the build is the fallback for a failed pull.
-func (p *plan) howToGet(n need, present bool) (pull, build bool) {
+func (p *imagePlan) howToGet(n need, present bool) (pull, build bool) {
 	policy, interval, _ := n.service.GetPullPolicy() // the schema has checked it
 	if p.options.Pull != "policy" {
 		policy = cmp.Or(p.options.Pull, policy)
@@ -119,7 +130,7 @@ func allowsPull(policy string) bool {
 }
 
 // getImages pulls and builds images, and reads their configurations.
-func (p *plan) getImages(ctx context.Context, pending []need) error {
+func (p *imagePlan) getImages(ctx context.Context, pending []need) error {
 	failures := make([]error, len(pending))
 	images := make([]translate.Image, len(pending))
 	var g errgroup.Group
@@ -145,7 +156,7 @@ func (p *plan) getImages(ctx context.Context, pending []need) error {
 		if failures[i] != nil {
 			continue
 		}
-		p.images[n.image] = images[i]
+		p.present[n.image] = images[i]
 		if policy, _, _ := n.service.GetPullPolicy(); policy == types.PullPolicyRefresh {
 			p.record.Pulled = with(p.record.Pulled, n.image, time.Now())
 		}
@@ -161,7 +172,7 @@ func with(times map[string]time.Time, name string, t time.Time) map[string]time.
 	return times
 }
 
-func (p *plan) pull(ctx context.Context, name string) (translate.Image, error) {
+func (p *imagePlan) pull(ctx context.Context, name string) (translate.Image, error) {
 	report := func(event string) {
 		if !p.options.QuietPull {
 			p.out.printf(" Image %s  %s", name, event)
@@ -171,7 +182,7 @@ func (p *plan) pull(ctx context.Context, name string) (translate.Image, error) {
 	progress := p.Progress("pulling " + name)
 	defer progress.Done()
 	mode := wherryv1.ImagePull_IMAGE_PULL_ALWAYS
-	if _, present := p.images[name]; !present && p.options.Pull != types.PullPolicyAlways {
+	if _, present := p.present[name]; !present && p.options.Pull != types.PullPolicyAlways {
 		mode = wherryv1.ImagePull_IMAGE_PULL_MISSING // also finds an imported image on other nodes
 	}
 	image, err := p.obtain(ctx, name, mode, progress.Set)
@@ -181,12 +192,12 @@ func (p *plan) pull(ctx context.Context, name string) (translate.Image, error) {
 	return image, err
 }
 
-func (p *plan) build(ctx context.Context, n need) (translate.Image, error) {
+func (p *imagePlan) build(ctx context.Context, n need) (translate.Image, error) {
 	p.out.printf(" Image %s  Building", n.image)
-	platform := "linux/" + p.node.Status.NodeInfo.Architecture
+	platform := "linux/" + p.site.node.Status.NodeInfo.Architecture
 	err := p.Engine.Build(ctx, p.file.Project, n.service, n.image, platform, p.ErrOut)
 	if err == nil {
-		err = p.Engine.Save(ctx, n.image, func(archive io.Reader) error { return p.ImportImage(ctx, p.candidateNames(), archive) })
+		err = p.Engine.Save(ctx, n.image, func(archive io.Reader) error { return p.ImportImage(ctx, p.site.candidateNames(), archive) })
 	}
 	if err != nil {
 		return translate.Image{}, fmt.Errorf("build service %s: %w", n.service.Name, err)
@@ -195,12 +206,12 @@ func (p *plan) build(ctx context.Context, n need) (translate.Image, error) {
 	return p.inspect(ctx, n.image, wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED, func(string) {})
 }
 
-func (p *plan) inspect(
+func (p *imagePlan) inspect(
 	ctx context.Context, name string, pull wherryv1.ImagePull, show func(string), dockerConfigs ...[]byte,
 ) (translate.Image, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	request := &wherryv1.InspectImageRequest{Node: p.node.Name, Reference: name, Pull: pull, DockerConfigs: dockerConfigs}
+	request := &wherryv1.InspectImageRequest{Node: p.site.node.Name, Reference: name, Pull: pull, DockerConfigs: dockerConfigs}
 	stream, err := p.Images.InspectImage(ctx, request)
 	for err == nil {
 		var m *wherryv1.InspectImageResponse
@@ -210,7 +221,7 @@ func (p *plan) inspect(
 		}
 		show(fmt.Sprintf("%d MB of %d MB", m.GetDoneBytes()/1e6, m.GetTotalBytes()/1e6))
 	}
-	return translate.Image{}, fmt.Errorf("image %s on node %s: %w", name, p.node.Name, err)
+	return translate.Image{}, fmt.Errorf("image %s on node %s: %w", name, p.site.node.Name, err)
 }
 
 func imageOf(d *wherryv1.ImageDetails) translate.Image {
@@ -255,7 +266,7 @@ func (p *Project) Pull(ctx context.Context, file *project.Project, o PullOptions
 		return err
 	}
 	var pending []need
-	for _, n := range pl.needs() {
+	for _, n := range pl.images.needs() {
 		leftToBuild := n.buildable && (o.IgnoreBuildable || n.service.Image == "")
 		n.pull = allowsPull(n.service.PullPolicy) && !leftToBuild
 		if n.pull {
@@ -264,7 +275,7 @@ func (p *Project) Pull(ctx context.Context, file *project.Project, o PullOptions
 			p.out.printf(" Image %s  Skipped", n.image)
 		}
 	}
-	err = pl.getImages(ctx, pending)
+	err = pl.images.getImages(ctx, pending)
 	if err != nil && o.IgnoreFailures && ctx.Err() == nil {
 		p.out.warn("%v", err)
 		return nil
@@ -279,13 +290,13 @@ func (p *Project) Convert(ctx context.Context, file *project.Project, o UpOption
 	if err != nil {
 		return nil, err
 	}
-	pending, _, err := pl.findImages(ctx) // the translation warns of the images that are missing
+	pending, _, err := pl.images.findImages(ctx) // the translation warns of the images that are missing
 	if err != nil {
 		return nil, err
 	}
-	if err := pl.getImages(ctx, pending); err != nil {
+	if err := pl.images.getImages(ctx, pending); err != nil {
 		return nil, err
 	}
 	pl.translate(true)
-	return pl.result, nil
+	return pl.services.result, nil
 }

@@ -85,7 +85,7 @@ func dockerConfig(byRepository map[string]docker.Login) []byte {
 }
 
 // obtain has the node pull an image. If the cluster's and the project's logins do not suffice, it tries the user's.
-func (p *plan) obtain(ctx context.Context, name string, mode wherryv1.ImagePull, show func(string)) (translate.Image, error) {
+func (p *imagePlan) obtain(ctx context.Context, name string, mode wherryv1.ImagePull, show func(string)) (translate.Image, error) {
 	registry, repository := repositoryOf(name)
 	try := func(login docker.Login) (translate.Image, error) {
 		if login == (docker.Login{}) {
@@ -116,20 +116,19 @@ func (p *plan) obtain(ctx context.Context, name string, mode wherryv1.ImagePull,
 }
 
 // needsLogin reports whether one of a workload's images is pulled with a login of the project.
-func (p *plan) needsLogin(t translate.Workload) bool {
+func (p *objectPlan) needsLogin(t translate.Workload) bool {
 	return slices.ContainsFunc(t.Services, func(s translate.Service) bool {
 		return slices.ContainsFunc(s.Images, func(image string) bool { return p.logins.get(image) != docker.Login{} })
 	})
 }
 
 // loginSupport returns the image pull secret, if a selected service needs it.
-func (p *plan) loginSupport() []translate.Object {
-	if !slices.ContainsFunc(p.result.Workloads, p.needsLogin) {
+func (p *objectPlan) loginSupport() []translate.Object {
+	if !slices.ContainsFunc(p.services.result.Workloads, p.needsLogin) {
 		return nil
 	}
 	for _, repository := range p.logins.added {
-		p.warnings = append(p.warnings,
-			fmt.Sprintf("%s needs your Docker login, which the Secret %s/%s holds until `down`", repository, p.Namespace, loginsSecret))
+		p.found.warn("%s needs your Docker login, which the Secret %s/%s holds until `down`", repository, p.Namespace, loginsSecret)
 	}
 	labels := map[string]string{projects.ProjectLabel: p.scope.label()}
 	return []translate.Object{&corev1.Secret{

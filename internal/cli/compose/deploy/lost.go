@@ -70,8 +70,8 @@ func mountsOf(spec *corev1.PodSpec, s service, node string) []mount {
 
 // checkUnrecorded refuses a new claim whose data may be in a place that the record does not know. With a flag for
 // the claim, the user has said where its data come from.
-func (p *plan) checkUnrecorded(ctx context.Context) error {
-	fresh := filter.Slice(p.result.Claims, func(c translate.Claim) bool {
+func (p *dataPlan) checkUnrecorded(ctx context.Context) error {
+	fresh := filter.Slice(p.services.result.Claims, func(c translate.Claim) bool {
 		choice, _ := p.options.decide(c.Object.Name, c.Volume, c.DockerName)
 		i := slices.IndexFunc(p.fills, func(f fill) bool { return f.claim.Name == c.Object.Name })
 		isNew := i >= 0 && p.claims[c.Object.Name] == nil
@@ -92,7 +92,7 @@ func (p *plan) checkUnrecorded(ctx context.Context) error {
 }
 
 // checkDeleted refuses the claims that went with the record, as when the namespace was deleted.
-func (p *plan) checkDeleted(ctx context.Context, fresh []translate.Claim) error {
+func (p *dataPlan) checkDeleted(ctx context.Context, fresh []translate.Claim) error {
 	if p.stored != nil {
 		return nil
 	}
@@ -102,7 +102,7 @@ func (p *plan) checkDeleted(ctx context.Context, fresh []translate.Claim) error 
 	}
 	for _, c := range fresh {
 		if slices.Contains(deleted, c.Object.Name) {
-			p.refusals.add("claim %s was deleted, but the trash or a backup has its data: bring them back with "+
+			p.found.refuse("claim %s was deleted, but the trash or a backup has its data: bring them back with "+
 				"`wherry -n %s restore`, or pass --empty",
 				c.Object.Name, p.Namespace)
 		}
@@ -112,14 +112,14 @@ func (p *plan) checkDeleted(ctx context.Context, fresh []translate.Claim) error 
 
 // checkOtherProjects refuses a volume that another project has under the same name. Docker would give both the same data,
 // as after a project has been renamed.
-func (p *plan) checkOtherProjects(ctx context.Context, fresh []translate.Claim) error {
+func (p *dataPlan) checkOtherProjects(ctx context.Context, fresh []translate.Claim) error {
 	others, err := records(ctx, p.Kube, metav1.NamespaceAll)
 	for _, c := range fresh {
 		for _, other := range others {
 			p.warnOfRenamedDirectory(c, other)
 			i := slices.IndexFunc(other.Mounts, func(m mount) bool { return m.Volume != "" && m.Volume == c.DockerName })
 			if i >= 0 && other.Project != p.Name {
-				p.refusals.add("project %s has the volume %s, and projects share no volumes: pass `-p %[1]s` if this is that project, "+
+				p.found.refuse("project %s has the volume %s, and projects share no volumes: pass `-p %[1]s` if this is that project, "+
 					"or copy the data with `wherry -n %[3]s volume export %[4]s` and `wherry -n %[5]s volume import %[6]s`, "+
 					"or pass --empty=%[2]s",
 					other.Project, c.DockerName, other.namespace, other.Mounts[i].Claim, p.Namespace, c.Object.Name)
@@ -131,20 +131,20 @@ func (p *plan) checkOtherProjects(ctx context.Context, fresh []translate.Claim) 
 
 // warnOfRenamedDirectory warns if another project has the same bind mount in a claim, and its directory is gone. Under Docker, the
 // data would have moved with the directory. It is no refusal, since that project may have been started on another machine.
-func (p *plan) warnOfRenamedDirectory(c translate.Claim, other located) {
+func (p *dataPlan) warnOfRenamedDirectory(c translate.Claim, other located) {
 	dir := other.Last.Directory
 	if c.From == "" || other.Project == p.Name || dir == "" || !isMissing(dir) {
 		return
 	}
-	for _, m := range p.mounts() {
+	for _, m := range p.services.mounts() {
 		same := func(old mount) bool {
 			return old.Claim == m.Claim && old.Service == m.Service && old.Target == m.Target && !old.ReadOnly && old.Volume == ""
 		}
 		if m.Claim == c.Object.Name && slices.ContainsFunc(other.Mounts, same) {
-			p.warnings = append(p.warnings, oneLine(fmt.Sprintf("claim %s gets the files of %s, but project %s, whose directory %s is "+
+			p.found.warn("claim %s gets the files of %s, but project %s, whose directory %s is "+
 				"gone, has written its data to the claim %[1]s in namespace %[5]s: if you have renamed that directory, "+
 				"run `wherry compose down`, and continue with `%s`", m.Claim, c.From, other.Project, dir, other.namespace,
-				translate.ShellLine("wherry", "compose", "-p", other.Project, "up", "-d"))))
+				translate.ShellLine("wherry", "compose", "-p", other.Project, "up", "-d"))
 		}
 	}
 }

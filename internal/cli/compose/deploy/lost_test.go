@@ -123,7 +123,7 @@ func TestSlowUpDoesNotUndoACopy(t *testing.T) {
 	w.must(err)
 	w.must(slow.complete(t.Context()))
 	w.up(database("./a:/d"), UpOptions{Copy: []string{dir}})
-	w.refused(slow.carryOut(t.Context()), "another command")
+	w.refused(slow.rollout.carryOut(t.Context()), "another command")
 }
 
 func TestRenamedDirectoryNamesTheFormerProject(t *testing.T) {

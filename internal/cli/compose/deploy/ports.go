@@ -37,14 +37,23 @@ func (p publishedPort) conflictsWithAny(taken []corev1.ContainerPort) bool {
 	return slices.ContainsFunc(taken, func(other corev1.ContainerPort) bool { return translate.PortsConflict(p.ContainerPort, other) })
 }
 
-func (p *plan) refusePort(port publishedPort, owner, remedy string) {
-	p.refusals.add("services.%s.ports: port %d of node %s is already allocated to %s; %s",
-		port.service, port.HostPort, p.node.Name, owner, remedy)
+// portCheck finds the published ports that the node cannot serve.
+type portCheck struct {
+	*request
+	found    *findings
+	site     *sitePlan
+	services *servicePlan
+	changes  *objectPlan
+}
+
+func (p *portCheck) refusePort(port publishedPort, owner, remedy string) {
+	p.found.refuse("services.%s.ports: port %d of node %s is already allocated to %s; %s",
+		port.service, port.HostPort, p.site.node.Name, owner, remedy)
 }
 
 // checkHostPorts refuses the ports that the node would not serve, because a pod that is going to stay, a Service or a
 // program has them.
-func (p *plan) checkHostPorts(ctx context.Context, templates []*workload) error {
+func (p *portCheck) checkHostPorts(ctx context.Context, templates []*workload) error {
 	var ports []publishedPort
 	for _, w := range templates {
 		for _, port := range hostPorts(&w.template.Spec) {
@@ -57,7 +66,7 @@ func (p *plan) checkHostPorts(ctx context.Context, templates []*workload) error 
 	if err := p.checkServicePorts(ctx, ports); err != nil {
 		return err
 	}
-	list, err := p.Kube.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + p.node.Name})
+	list, err := p.Kube.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + p.site.node.Name})
 	if err != nil {
 		return err
 	}
@@ -67,7 +76,7 @@ func (p *plan) checkHostPorts(ctx context.Context, templates []*workload) error 
 		pod := &list.Items[i]
 		taken := hostPorts(&pod.Spec)
 		own := pod.Namespace == p.Namespace && p.scope.owns(pod)
-		stays := !own || p.scope.isOneOff(pod) || slices.ContainsFunc(p.retained, func(w *workload) bool { return w.controls(pod) })
+		stays := !own || p.scope.isOneOff(pod) || slices.ContainsFunc(p.changes.retained, func(w *workload) bool { return w.controls(pod) })
 		unexplained = filter.Slice(unexplained, func(port publishedPort) bool {
 			mayFreeAnyPort := !stays && pod.Spec.HostNetwork // such a pod need not declare its ports
 			return !port.conflictsWithAny(taken) && !mayFreeAnyPort
@@ -82,7 +91,7 @@ func (p *plan) checkHostPorts(ctx context.Context, templates []*workload) error 
 }
 
 // checkServicePorts refuses node ports, and the ports of load balancers on the node's addresses.
-func (p *plan) checkServicePorts(ctx context.Context, ports []publishedPort) error {
+func (p *portCheck) checkServicePorts(ctx context.Context, ports []publishedPort) error {
 	list, err := p.Kube.CoreV1().Services(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
@@ -106,12 +115,12 @@ func (p *plan) checkServicePorts(ctx context.Context, ports []publishedPort) err
 	return nil
 }
 
-func (p *plan) portsOnNode(s *corev1.Service) []corev1.ContainerPort {
+func (p *portCheck) portsOnNode(s *corev1.Service) []corev1.ContainerPort {
 	var taken []corev1.ContainerPort
 	for _, port := range s.Spec.Ports {
 		taken = append(taken, corev1.ContainerPort{HostPort: port.NodePort, Protocol: port.Protocol})
 		for _, at := range s.Status.LoadBalancer.Ingress {
-			if slices.ContainsFunc(p.node.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Address == at.IP }) {
+			if slices.ContainsFunc(p.site.node.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Address == at.IP }) {
 				taken = append(taken, corev1.ContainerPort{HostIP: at.IP, HostPort: port.Port, Protocol: port.Protocol})
 			}
 		}
@@ -120,14 +129,14 @@ func (p *plan) portsOnNode(s *corev1.Service) []corev1.ContainerPort {
 }
 
 // checkProgramPorts refuses the ports that the node still reports as used after PortWait.
-func (p *plan) checkProgramPorts(ctx context.Context, ports []publishedPort) error {
+func (p *portCheck) checkProgramPorts(ctx context.Context, ports []publishedPort) error {
 	usedOn := func(n *corev1.Node) []publishedPort {
 		used := strings.Split(n.Annotations[assignment.PortsInUse], ",")
 		return filter.Slice(ports, func(port publishedPort) bool {
 			return slices.Contains(used, fmt.Sprintf("%d/%s", port.HostPort, cmp.Or(port.Protocol, corev1.ProtocolTCP)))
 		})
 	}
-	busy := usedOn(p.node)
+	busy := usedOn(p.site.node)
 	if len(busy) == 0 {
 		return nil
 	}
@@ -138,7 +147,7 @@ func (p *plan) checkProgramPorts(ctx context.Context, ports []publishedPort) err
 		if err := retry.Wait(ctx); err != nil {
 			return err
 		}
-		node, err := p.Kube.CoreV1().Nodes().Get(ctx, p.node.Name, metav1.GetOptions{})
+		node, err := p.Kube.CoreV1().Nodes().Get(ctx, p.site.node.Name, metav1.GetOptions{})
 		if err != nil {
 			return err
 		}

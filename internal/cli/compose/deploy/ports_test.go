@@ -35,7 +35,7 @@ func TestPortOfAProgramThatHasJustEnded(t *testing.T) {
 	w.must(pl.complete(t.Context()))
 
 	// The node also reports the port of the pod that is to be replaced.
-	w.must(pl.carryOut(t.Context()))
+	w.must(pl.rollout.carryOut(t.Context()))
 	w.put(nodeManifest("n1", "wherry.dev/ports-in-use: 80/TCP"))
 	w.PortWait = 0
 	w.up(`services: {a: {image: app, ports: ["80:8080"]}}`, UpOptions{})

@@ -151,7 +151,7 @@ func namesProject(namespace *corev1.Namespace, project string) bool {
 
 // annotateNamespace names the project in a namespace that Compose did not create. The label would also admit the
 // namespace's pods to shared networks, and make -n unnecessary.
-func (p *plan) annotateNamespace(ctx context.Context) error {
+func (p *rollout) annotateNamespace(ctx context.Context) error {
 	if namesProject(p.namespace, p.Name) {
 		return nil
 	}

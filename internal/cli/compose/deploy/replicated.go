@@ -17,50 +17,6 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-func (p *plan) replicated() bool { return *p.options.Replicated }
-
-// chooseNodes chooses the project's node. While the node of a replicated project is away, another node stands in, and the
-// pods' templates stay the same.
-func (p *plan) chooseNodes(ctx context.Context) (err error) {
-	p.home = cmp.Or(p.options.Node, p.record.Node)
-	p.node, err = p.nodes.choose(ctx, p.state, p.options.Node)
-	standsIn := p.replicated() && p.record.Replicated && p.options.Node == ""
-	if err != nil && !standsIn {
-		return err
-	}
-	architecture := p.record.Architecture
-	if err == nil {
-		architecture = p.node.Status.NodeInfo.Architecture
-		p.home = p.node.Name
-		p.candidates = []*corev1.Node{p.node}
-	}
-	if !p.replicated() {
-		return nil
-	}
-	list, err := p.Kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return err
-	}
-	for i := range list.Items {
-		if n := &list.Items[i]; n.Name != p.home && takesPods(n) && n.Status.NodeInfo.Architecture == architecture {
-			p.candidates = append(p.candidates, n)
-		}
-	}
-	if len(p.candidates) == 0 {
-		return fmt.Errorf("neither node %s nor another node with the architecture %s is ready: see `wherry status`", p.home, architecture)
-	}
-	p.node = p.candidates[0]
-	return nil
-}
-
-func (p *plan) candidateNames() []string {
-	var names []string
-	for _, n := range p.candidates {
-		names = append(names, n.Name)
-	}
-	return names
-}
-
 // clusterSettings returns the cluster's settings, and reports whether their ConfigMap exists.
 func (p *Project) clusterSettings(ctx context.Context) (settings.Settings, bool, error) {
 	stored, err := optional(p.Kube.CoreV1().ConfigMaps(settings.Key.Namespace).Get(ctx, settings.Key.Name, metav1.GetOptions{}))
@@ -68,34 +24,34 @@ func (p *Project) clusterSettings(ctx context.Context) (settings.Settings, bool,
 }
 
 // checkSwitch refuses to change --replicated for only some of the services, because the record has a single value.
-func (p *plan) checkSwitch() {
+func (p *preflight) checkSwitch() {
 	switches := p.replicated() != p.record.Replicated
 	partial := p.options.NoRecreate || len(p.options.Services) > 0
 	if switches && partial && len(p.workloads) > 0 {
-		p.refusals.add("--replicated applies to the whole project: name no services, and leave --no-recreate out")
+		p.found.refuse("--replicated applies to the whole project: name no services, and leave --no-recreate out")
 	}
 }
 
 // checkReplicated refuses a claim of a replicated project that would keep the project on a single node.
-func (p *plan) checkReplicated(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
+func (p *dataPlan) checkReplicated(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
 	pv, err := volumeOf(ctx, p.Kube, claim)
 	switch {
 	case err != nil:
 		return err
 	case pv == nil && claims.ClassOf(claim) == claims.LocalClass:
-		p.refusals.add("claim %s has no volume yet, and would get a single copy: remove it with `wherry -n %s delete pvc %[1]s`, "+
+		p.found.refuse("claim %s has no volume yet, and would get a single copy: remove it with `wherry -n %s delete pvc %[1]s`, "+
 			"and pass --empty=%[1]s", claim.Name, p.Namespace)
 	case pv != nil && claims.LocalNode(pv) != "" && !claims.Replicated(pv):
-		p.refusals.add("claim %s has a single copy, on node %s: run `wherry compose down` and "+
+		p.found.refuse("claim %s has a single copy, on node %s: run `wherry compose down` and "+
 			"`wherry -n %s volume replicate %[1]s` first", claim.Name, claims.LocalNode(pv), p.Namespace)
 	}
 	return nil
 }
 
 // checkHolders refuses new replicated claims unless two nodes can hold their bytes.
-func (p *plan) checkHolders(needed int64, used map[string]int64) {
+func (p *dataPlan) checkHolders(needed int64, used map[string]int64) {
 	var reasons []string
-	for _, n := range p.candidates {
+	for _, n := range p.site.candidates {
 		why := claims.ReplicaRefusal(n)
 		if room, known := claims.LocalRoom(n, used[n.Name]); why == "" && known && room < needed {
 			why = fmt.Sprintf("only %v are left for volumes: let the claims start smaller with --size, or free space there", quantity(room))
@@ -104,23 +60,23 @@ func (p *plan) checkHolders(needed int64, used map[string]int64) {
 			reasons = append(reasons, "node "+n.Name+": "+why)
 		}
 	}
-	switch able := len(p.candidates) - len(reasons); {
-	case len(p.candidates) < 2:
-		p.refusals.add("replicated claims need two ready nodes with the architecture %s, and there is only %s: add a node, "+
-			"or pass --replicated=false", p.node.Status.NodeInfo.Architecture, p.node.Name)
+	switch able := len(p.site.candidates) - len(reasons); {
+	case len(p.site.candidates) < 2:
+		p.found.refuse("replicated claims need two ready nodes with the architecture %s, and there is only %s: add a node, "+
+			"or pass --replicated=false", p.site.node.Status.NodeInfo.Architecture, p.site.node.Name)
 	case able < 2:
-		p.refusals.add("replicated claims need two nodes that can hold %v; %s", quantity(needed), strings.Join(reasons, "; "))
-	case len(reasons) > 0 && strings.HasPrefix(reasons[0], "node "+p.node.Name+":"):
-		p.refusals.add("%s; or choose another node with --node", reasons[0])
+		p.found.refuse("replicated claims need two nodes that can hold %v; %s", quantity(needed), strings.Join(reasons, "; "))
+	case len(reasons) > 0 && strings.HasPrefix(reasons[0], "node "+p.site.node.Name+":"):
+		p.found.refuse("%s; or choose another node with --node", reasons[0])
 	}
 }
 
 func isLoadBalancer(s *corev1.Service) bool { return s.Spec.Type == corev1.ServiceTypeLoadBalancer }
 
 // balancedPorts returns the ports that the selected services publish by load balancers.
-func (p *plan) balancedPorts() []publishedPort {
+func (p *portCheck) balancedPorts() []publishedPort {
 	var ports []publishedPort
-	for _, w := range p.result.Workloads {
+	for _, w := range p.services.result.Workloads {
 		for _, o := range w.Support {
 			if s, ok := o.(*corev1.Service); ok && isLoadBalancer(s) && !p.runsOneOff(w) {
 				for _, port := range s.Spec.Ports {
@@ -134,12 +90,12 @@ func (p *plan) balancedPorts() []publishedPort {
 }
 
 // checkLoadBalancers checks the ports that the project's load balancers need on the nodes.
-func (p *plan) checkLoadBalancers(ctx context.Context) error {
+func (p *portCheck) checkLoadBalancers(ctx context.Context) error {
 	ports := p.balancedPorts()
-	if len(ports) == 0 || p.addressPool || p.foreignBalancers {
+	if len(ports) == 0 || p.site.addressPool || p.site.foreignBalancers {
 		return nil
 	}
-	p.warnings = append(p.warnings, "the published ports are open on all nodes' addresses; for an address that survives its machine, "+
+	p.found.warn("the published ports are open on all nodes' addresses; for an address that survives its machine, " +
 		"set load-balancer-addresses in the cluster's settings, and repeat this command")
 	return p.checkServicePorts(ctx, ports)
 }

@@ -65,7 +65,7 @@ func (p *Project) Run(ctx context.Context, file *project.Project, o RunOptions) 
 	if err != nil {
 		return nil, err
 	}
-	if t, _, found := pl.result.Find(o.Service); found && len(t.Services) > 1 {
+	if t, _, found := pl.services.result.Find(o.Service); found && len(t.Services) > 1 {
 		return nil, fmt.Errorf("service %s shares its pod with others, so it cannot run alone: use `wherry compose exec`", o.Service)
 	}
 	if o.ServicePorts && pl.replicated() {
@@ -76,15 +76,15 @@ func (p *Project) Run(ctx context.Context, file *project.Project, o RunOptions) 
 	if err := pl.complete(ctx); err != nil {
 		return nil, err
 	}
-	t, _, found := pl.result.Find(o.Service)
+	t, _, found := pl.services.result.Find(o.Service)
 	if !found {
 		return nil, fmt.Errorf("no such service: %s", o.Service)
 	}
-	w, err := pl.workloadOf(t)
+	w, err := pl.changes.workloadOf(t)
 	if err != nil {
 		return nil, err
 	}
-	if err := pl.carryOut(ctx); err != nil {
+	if err := pl.rollout.carryOut(ctx); err != nil {
 		return nil, err
 	}
 	if err := p.awaitAccount(ctx); err != nil {
@@ -107,9 +107,9 @@ func (p *Project) Run(ctx context.Context, file *project.Project, o RunOptions) 
 	})
 }
 
-func (p *plan) awaitForOneOff(ctx context.Context, s *starter) error {
-	t, _, _ := p.result.Find(p.oneOff)
-	w, err := p.workloadOf(t)
+func (p *rollout) awaitForOneOff(ctx context.Context, s *starter) error {
+	t, _, _ := p.services.result.Find(p.oneOff)
+	w, err := p.changes.workloadOf(t)
 	if err != nil {
 		return err
 	}

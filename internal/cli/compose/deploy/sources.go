@@ -18,7 +18,7 @@ import (
 )
 
 // localAccess describes a path of this machine, with the place to which its symbolic links lead.
-func (p *plan) localAccess(service, what, path string) access {
+func (p *accessPlan) localAccess(service, what, path string) access {
 	a := access{service: service, text: fmt.Sprintf("%s %q", what, path)}
 	resolved := resolve(path)
 	if resolved != path {
@@ -50,9 +50,9 @@ func hasLink(path, home string) bool {
 }
 
 // filesSent returns the local files of which a workload gets copies.
-func (p *plan) filesSent(w *workload) []access {
+func (p *accessPlan) filesSent(w *workload) []access {
 	var all []access
-	for _, m := range p.result.Mounts {
+	for _, m := range p.services.result.Mounts {
 		if w.has(m.Service) && m.Place == translate.InSecret {
 			all = append(all, p.localAccess(m.Service, "a copy of", m.Source))
 		}
@@ -82,7 +82,7 @@ func (p *plan) filesSent(w *workload) []access {
 }
 
 // outside describes the paths that lead out of the project's directory.
-func (p *plan) outside(service, what string, paths []string) []access {
+func (p *accessPlan) outside(service, what string, paths []string) []access {
 	var all []access
 	for _, path := range paths {
 		if a := p.localAccess(service, what, path); !a.harmless {
@@ -93,9 +93,9 @@ func (p *plan) outside(service, what string, paths []string) []access {
 }
 
 // imports returns the local paths with which claims are filled.
-func (p *plan) imports() []access {
+func (p *accessPlan) imports() []access {
 	var all []access
-	for _, f := range filter.Slice(p.fills, func(f fill) bool { return f.path != "" }) {
+	for _, f := range filter.Slice(p.data.fills, func(f fill) bool { return f.path != "" }) {
 		a := p.localAccess("volume "+f.claim.Name, "a copy of", f.path)
 		a.harmless = a.harmless || p.isOwnDockerVolume(f)
 		a.once = true // the path may come from the record, which all who can edit the namespace can write
@@ -105,11 +105,11 @@ func (p *plan) imports() []access {
 }
 
 // isOwnDockerVolume reports whether a claim gets the data that Docker has for a project of this name.
-func (p *plan) isOwnDockerVolume(f fill) bool {
+func (p *accessPlan) isOwnDockerVolume(f fill) bool {
 	if f.bind || slices.ContainsFunc(p.record.Mounts, func(m mount) bool { return m.HostPath == f.path }) {
 		return false
 	}
-	return slices.ContainsFunc(p.result.Claims, func(c translate.Claim) bool {
+	return slices.ContainsFunc(p.services.result.Claims, func(c translate.Claim) bool {
 		// A file can name any volume of Docker, also that of another project.
 		ofProject := c.DockerName == "" || strings.HasPrefix(c.DockerName, p.Name+"_")
 		return c.Object.Name == f.claim.Name && ofProject
@@ -117,7 +117,7 @@ func (p *plan) isOwnDockerVolume(f fill) bool {
 }
 
 // buildAccess returns what the build of an image can reach beyond the project's directory.
-func (p *plan) buildAccess(n need) []access {
+func (p *accessPlan) buildAccess(n need) []access {
 	name := n.service.Name
 	paths, arguments := docker.Needs(p.file.Project, n.service.Build, n.image)
 	all := p.outside(name, "a build that reads", paths)

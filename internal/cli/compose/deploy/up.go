@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -91,7 +90,7 @@ func (p *Project) Up(ctx context.Context, file *project.Project, o UpOptions) ([
 	}
 	var unsaved []string
 	if !o.NoRecreate { // otherwise the services stay those of the former files
-		pl.files, unsaved = collectFiles(file)
+		pl.changes.files, unsaved = collectFiles(file)
 	}
 	if err := pl.complete(ctx); err != nil {
 		return nil, err
@@ -101,29 +100,19 @@ func (p *Project) Up(ctx context.Context, file *project.Project, o UpOptions) ([
 	}
 	if o.DryRun {
 		pl.reportChanges()
-		pl.backups.report(ctx)
+		pl.backups.report(ctx, slices.Concat(pl.changes.wanted, pl.changes.retained))
 		return nil, nil
 	}
-	if err := pl.carryOut(ctx); err != nil {
+	if err := pl.rollout.carryOut(ctx); err != nil {
 		return nil, err
 	}
-	pl.backups.report(ctx)
-	return append(pl.selected(), serviceNames(pl.existing)...), nil
-}
-
-func (p *plan) selected() []string {
-	var names []string
-	for _, w := range p.result.Workloads {
-		for _, s := range w.Services {
-			names = append(names, s.Name)
-		}
-	}
-	return names
+	pl.backups.report(ctx, slices.Concat(pl.changes.wanted, pl.changes.retained))
+	return append(pl.services.selected(), serviceNames(pl.services.existing)...), nil
 }
 
 // complete gets the images, checks everything, and shows the user what is about to happen.
 func (p *plan) complete(ctx context.Context) error {
-	pending, refusals, err := p.findImages(ctx)
+	pending, refusals, err := p.images.findImages(ctx)
 	if err != nil {
 		return err
 	}
@@ -132,44 +121,54 @@ func (p *plan) complete(ctx context.Context) error {
 	}
 	if len(pending) > 0 && !p.options.DryRun {
 		if slices.ContainsFunc(pending, func(n need) bool { return n.build }) { // a build runs the project's code
-			if err := p.showAccess(ctx, pending); err != nil {
+			if err := p.access.showAccess(ctx, pending); err != nil {
 				return err
 			}
 		}
-		if err := p.getImages(ctx, pending); err != nil {
+		if err := p.images.getImages(ctx, pending); err != nil {
 			return err
 		}
 		if err := p.check(ctx, nil); err != nil {
 			return err
 		}
 	}
-	for _, f := range p.result.Warnings {
+	for _, f := range p.services.result.Warnings {
 		p.out.warn("%v", f)
 	}
-	for _, text := range unique(p.warnings) {
+	for _, text := range unique(p.found.warnings) {
 		p.out.warn("%s", text)
 	}
 	if last := p.record.Last.Directory; last != "" && last != p.options.Origin.Directory {
 		p.out.warn("project %s was last started from %s; if this is another application, give it a name of its own with -p", p.Name, last)
 	}
-	p.out.warnOfOrphans(orphansOf(p.retained, p.known()))
-	return p.showAccess(ctx, pending)
+	p.out.warnOfOrphans(orphansOf(p.changes.retained, p.known()))
+	return p.access.showAccess(ctx, pending)
 }
 
 func (p *plan) reportChanges() {
-	for _, f := range p.fills {
+	for _, f := range p.data.fills {
 		p.out.printf(" Volume %s  Would be created", f.claim.Name)
 	}
-	for _, w := range p.obsolete {
+	for _, w := range p.changes.obsolete {
 		p.out.report(w, "Would be removed")
 	}
-	for _, w := range filter.Slice(p.wanted, p.replacesPods) {
+	for _, w := range filter.Slice(p.changes.wanted, p.changes.replacesPods) {
 		p.out.report(w, "Would be created")
 	}
 }
 
+// rollout carries a complete plan out.
+type rollout struct {
+	*request
+	site     *sitePlan
+	services *servicePlan
+	backups  *backupPlan
+	changes  *objectPlan
+	data     *dataPlan
+}
+
 // carryOut changes the cluster. After each step, the cluster is in a state from which a new plan continues.
-func (p *plan) carryOut(ctx context.Context) error {
+func (p *rollout) carryOut(ctx context.Context) error {
 	if err := p.store.checkRecord(ctx, p.state); err != nil {
 		return err
 	}
@@ -181,10 +180,10 @@ func (p *plan) carryOut(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := p.runner.removeAll(ctx, p.obsolete, p.options.Grace); err != nil {
+	if err := p.runner.removeAll(ctx, p.changes.obsolete, p.options.Grace); err != nil {
 		return err
 	}
-	staying := users{workloads: filter.Slice(p.workloads, func(w *workload) bool { return !slices.Contains(p.obsolete, w) })}
+	staying := users{workloads: filter.Slice(p.workloads, func(w *workload) bool { return !slices.Contains(p.changes.obsolete, w) })}
 	if slices.ContainsFunc(p.pods, func(pod *corev1.Pod) bool { return p.scope.isLeftover(pod, p.workloads) }) {
 		if err := p.watcher.awaitLeftovers(ctx, staying, p.options.Grace); err != nil {
 			return err
@@ -210,25 +209,25 @@ func (p *plan) carryOut(ctx context.Context) error {
 	return p.warnOfHostPorts(ctx)
 }
 
-func (p *plan) createNamespaces(ctx context.Context) error {
-	all := slices.Clone(p.result.SharedNamespaces)
+func (p *rollout) createNamespaces(ctx context.Context) error {
+	all := slices.Clone(p.services.result.SharedNamespaces)
 	if p.namespace == nil {
-		all = append(all, p.result.Namespace)
+		all = append(all, p.services.result.Namespace)
 	}
 	for _, namespace := range all {
 		_, err := p.Kube.CoreV1().Namespaces().Create(ctx, namespace, metav1.CreateOptions{FieldManager: fieldManager})
 		// If the project's own namespace has appeared since the plan was made, it may belong to someone else.
-		sharedExists := namespace != p.result.Namespace && apierrors.IsAlreadyExists(err)
+		sharedExists := namespace != p.services.result.Namespace && apierrors.IsAlreadyExists(err)
 		if err != nil && !sharedExists {
 			return err
 		}
 	}
 	p.record.Project = p.Name
-	p.record.Node = p.home
+	p.record.Node = p.site.home
 	p.record.Replicated = p.replicated()
 	p.record.Architecture = ""
 	if p.replicated() {
-		p.record.Architecture = p.node.Status.NodeInfo.Architecture
+		p.record.Architecture = p.site.node.Status.NodeInfo.Architecture
 	}
 	p.record.Named = p.namespace != nil && !p.scope.owns(p.namespace)
 	if p.record.Named {
@@ -238,14 +237,14 @@ func (p *plan) createNamespaces(ctx context.Context) error {
 }
 
 // fillClaims creates the new claims. Services that use the data to copy are stopped first.
-func (p *plan) fillClaims(ctx context.Context) error {
-	readers := filter.Slice(p.workloads, func(w *workload) bool { return !slices.Contains(p.obsolete, w) && p.usesSource(w) })
+func (p *rollout) fillClaims(ctx context.Context) error {
+	readers := filter.Slice(p.workloads, func(w *workload) bool { return !slices.Contains(p.changes.obsolete, w) && p.data.usesSource(w) })
 	if err := p.runner.stopAll(ctx, readers, p.options.Grace); err != nil {
 		return err
 	}
 	var g errgroup.Group
 	g.SetLimit(concurrency)
-	for _, f := range filter.Slice(p.fills, func(f fill) bool { return f.path == "" }) {
+	for _, f := range filter.Slice(p.data.fills, func(f fill) bool { return f.path == "" }) {
 		g.Go(func() error {
 			client := p.Kube.CoreV1().PersistentVolumeClaims(p.Namespace)
 			_, err := client.Create(ctx, f.claim, metav1.CreateOptions{FieldManager: fieldManager})
@@ -258,7 +257,7 @@ func (p *plan) fillClaims(ctx context.Context) error {
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	for _, f := range filter.Slice(p.fills, func(f fill) bool { return f.path != "" }) {
+	for _, f := range filter.Slice(p.data.fills, func(f fill) bool { return f.path != "" }) {
 		name := f.claim.Name
 		p.record.Filling = unique(append(p.record.Filling, name))
 		if err := p.store.save(ctx, p.state); err != nil {
@@ -267,7 +266,7 @@ func (p *plan) fillClaims(ctx context.Context) error {
 		if f.bind {
 			p.record.Uploaded = with(p.record.Uploaded, name, time.Now())
 		}
-		if err := p.ImportFiles(ctx, f.claim, p.node.Name, f.path); err != nil {
+		if err := p.ImportFiles(ctx, f.claim, p.site.node.Name, f.path); err != nil {
 			return fmt.Errorf("copy %s to claim %s: %w", f.path, name, err)
 		}
 		p.out.printf(" Volume %s  Copied from %s", name, f.path)
@@ -276,58 +275,31 @@ func (p *plan) fillClaims(ctx context.Context) error {
 }
 
 // recordResult notes where the services are going to have their data.
-func (p *plan) recordResult() {
+func (p *rollout) recordResult() {
 	r := &p.record
-	selected := p.selected()
+	selected := p.services.selected()
 	r.Mounts = append(filter.Slice(r.Mounts, func(m mount) bool {
 		removed := p.options.RemoveOrphans && !slices.Contains(p.known(), m.Service)
 		return !slices.Contains(selected, m.Service) && !removed
-	}), p.mounts()...)
+	}), p.services.mounts()...)
 	slices.SortStableFunc(r.Mounts, func(a, b mount) int { return cmp.Compare(a.Service, b.Service) })
 	r.Filling = filter.Slice(r.Filling, func(claim string) bool {
 		return !slices.ContainsFunc(r.Mounts, func(m mount) bool { return m.Claim == claim })
 	})
-	r.Choices = p.result.Choices
+	r.Choices = p.services.result.Choices
 	r.Skip = p.options.Skip
 	r.WithoutDockerSocket = *p.options.WithoutDockerSocket
 	r.Last = p.options.Origin
 	r.Backups = p.backups.paths
 }
 
-// write creates or updates an object. A Job is only created.
-func (p *plan) write(ctx context.Context, o *object, dryRun []string) error {
-	client := keyOf(o).client(p.Dynamic)
-	live := p.workload(keyOf(o))
-	var err error
-	switch {
-	case !isWorkload(o):
-		_, err = client.Apply(ctx, o.GetName(), o, metav1.ApplyOptions{FieldManager: fieldManager, Force: true, DryRun: dryRun})
-	case live == nil || o.GetKind() == jobKind || slices.Contains(p.obsolete, live):
-		_, err = client.Create(ctx, o, metav1.CreateOptions{FieldManager: fieldManager, DryRun: dryRun})
-	default: // server-side apply rejects a container port with two host ports
-		next := o.DeepCopy()
-		next.SetUID(live.GetUID())
-		next.SetLabels(merged(live.GetLabels(), o.GetLabels()))
-		next.SetAnnotations(merged(live.GetAnnotations(), o.GetAnnotations()))
-		_, err = client.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager, DryRun: dryRun})
-	}
-	return err
-}
-
-func merged(a, b map[string]string) map[string]string {
-	all := map[string]string{}
-	maps.Copy(all, a)
-	maps.Copy(all, b)
-	return all
-}
-
 // writeSupport writes all but the workloads, so that no pod starts without its policies.
-func (p *plan) writeSupport(ctx context.Context) error {
+func (p *rollout) writeSupport(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(concurrency)
-	for _, o := range filter.Slice(p.support, p.differs) {
+	for _, o := range filter.Slice(p.changes.support, p.changes.differs) {
 		g.Go(func() error {
-			if err := p.write(ctx, o, nil); err != nil {
+			if err := p.changes.write(ctx, o, nil); err != nil {
 				return fmt.Errorf("%v: %w", keyOf(o), err)
 			}
 			return nil
@@ -337,48 +309,50 @@ func (p *plan) writeSupport(ctx context.Context) error {
 }
 
 // pruneSupport deletes the objects that the file no longer has.
-func (p *plan) pruneSupport(ctx context.Context) error {
-	staying := users{workloads: p.retained, pods: filter.Slice(p.pods, p.scope.isOneOff)}
-	return p.runner.prune(ctx, p.state, p.support, staying)
+func (p *rollout) pruneSupport(ctx context.Context) error {
+	staying := users{workloads: p.changes.retained, pods: filter.Slice(p.pods, p.scope.isOneOff)}
+	return p.runner.prune(ctx, p.state, p.changes.support, staying)
 }
 
 // start writes the workloads in the order of their dependencies.
-func (p *plan) start(ctx context.Context) error {
+func (p *rollout) start(ctx context.Context) error {
 	if limit := p.options.WaitTimeout; limit > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, limit, fmt.Errorf("application not healthy after %v", limit))
 		defer cancel()
 	}
 	recreated := map[*workload]bool{}
-	for _, w := range p.wanted { // each after its dependencies
+	for _, w := range p.changes.wanted { // each after its dependencies
 		forced := p.options.RecreateDeps
 		if len(p.options.Services) == 0 || w.has(p.options.Services...) {
 			forced = p.options.ForceRecreate
 		}
-		followsDependency := slices.ContainsFunc(p.wanted, func(other *workload) bool { return recreated[other] && w.restartsWith(other) })
-		needsNewPods := forced || p.replacesPods(w) || followsDependency
-		recreated[w] = p.predecessor(w) != nil && needsNewPods
+		followsDependency := slices.ContainsFunc(p.changes.wanted, func(other *workload) bool {
+			return recreated[other] && w.restartsWith(other)
+		})
+		needsNewPods := forced || p.changes.replacesPods(w) || followsDependency
+		recreated[w] = p.changes.predecessor(w) != nil && needsNewPods
 	}
 	if p.options.NoStart {
 		return p.createStopped(ctx, recreated)
 	}
 	starts := func(w *workload) bool {
-		live := p.predecessor(w)
+		live := p.changes.predecessor(w)
 		if live == nil {
 			return true
 		}
 		resumes := live.stopped && w.Replicas > 0
 		return recreated[w] || live.failed || resumes
 	}
-	succeeded := func(w *workload) bool { return p.predecessor(w) != nil && p.predecessor(w).succeeded }
+	succeeded := func(w *workload) bool { return p.changes.predecessor(w) != nil && p.changes.predecessor(w).succeeded }
 	named := p.options.Services
-	if t, _, found := p.result.Find(p.oneOff); found {
+	if t, _, found := p.services.result.Find(p.oneOff); found {
 		named = nil
 		for _, d := range t.DependsOn {
 			named = append(named, d.Service)
 		}
 	}
-	all := slices.Concat(p.wanted, p.existing)
+	all := slices.Concat(p.changes.wanted, p.services.existing)
 	s := &starter{
 		Project:  p.Project,
 		all:      all,
@@ -387,10 +361,10 @@ func (p *plan) start(ctx context.Context) error {
 		finished: finishedOf(all, named, succeeded, starts),
 		grace:    p.options.Grace,
 	}
-	for _, w := range p.wanted {
-		live := p.predecessor(w)
+	for _, w := range p.changes.wanted {
+		live := p.changes.predecessor(w)
 		reruns := succeeded(w) && !s.finished[w]
-		updatesInPlace := w.GetKind() == deploymentKind && p.differs(w.object)
+		updatesInPlace := w.GetKind() == deploymentKind && p.changes.differs(w.object)
 		switch {
 		case starts(w) || reruns || updatesInPlace:
 			s.writes[w] = func(ctx context.Context) error { return p.writeWorkload(ctx, w, recreated[w]) }
@@ -400,7 +374,7 @@ func (p *plan) start(ctx context.Context) error {
 			}
 		}
 	}
-	s.restartAll(p.existing)
+	s.restartAll(p.services.existing)
 	err := s.run(ctx)
 	if err == nil && p.oneOff != "" {
 		err = p.awaitForOneOff(ctx, s)
@@ -414,11 +388,11 @@ func (p *plan) start(ctx context.Context) error {
 	return err
 }
 
-func (p *plan) writeWorkload(ctx context.Context, w *workload, recreate bool) error {
+func (p *rollout) writeWorkload(ctx context.Context, w *workload, recreate bool) error {
 	if err := p.store.checkRecord(ctx, p.state); err != nil { // its dependencies may have taken long
 		return err
 	}
-	live := p.predecessor(w)
+	live := p.changes.predecessor(w)
 	if recreate {
 		p.out.report(w, "Recreate")
 	}
@@ -427,17 +401,17 @@ func (p *plan) writeWorkload(ctx context.Context, w *workload, recreate bool) er
 	case live == nil:
 	case w.GetKind() == jobKind:
 		err = p.runner.remove(ctx, live, p.options.Grace)
-	case live.stopped, recreate && !p.replacesPods(w): // with a new template, the controller waits for the former pods
+	case live.stopped, recreate && !p.changes.replacesPods(w): // with a new template, the controller waits for the former pods
 		err = p.runner.stop(ctx, live, p.options.Grace)
 	}
 	if err != nil {
 		return err
 	}
-	return p.write(ctx, w.object, nil)
+	return p.changes.write(ctx, w.object, nil)
 }
 
 // patchMetadata updates a Job that keeps its pods.
-func (p *plan) patchMetadata(ctx context.Context, w *workload) error {
+func (p *rollout) patchMetadata(ctx context.Context, w *workload) error {
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"labels": w.GetLabels(), "annotations": w.GetAnnotations()}})
 	if err != nil {
 		return err
@@ -447,8 +421,9 @@ func (p *plan) patchMetadata(ctx context.Context, w *workload) error {
 }
 
 // warnOfHostPorts passes on what the node has said about the ports of new pods, as when the ingress has port 80.
-func (p *plan) warnOfHostPorts(ctx context.Context) error {
-	if !slices.ContainsFunc(p.wanted, func(w *workload) bool { return p.replacesPods(w) && len(hostPorts(&w.template.Spec)) > 0 }) {
+func (p *rollout) warnOfHostPorts(ctx context.Context) error {
+	publishesAnew := func(w *workload) bool { return p.changes.replacesPods(w) && len(hostPorts(&w.template.Spec)) > 0 }
+	if !slices.ContainsFunc(p.changes.wanted, publishesAnew) {
 		return nil
 	}
 	events, err := p.Kube.CoreV1().Events(p.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "reason=HostPortNotServed"})

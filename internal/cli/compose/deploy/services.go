@@ -1,0 +1,95 @@
+package deploy
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/wherry-project/wherry/internal/base/filter"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+)
+
+// servicePlan is the part of a plan that translates the file, and selects the services.
+type servicePlan struct {
+	*request
+	site *sitePlan
+
+	domain string
+	// result has the selected services, and full all services.
+	result, full *translate.Result
+	// existing has the selected workloads that NoRecreate leaves as they are. They are not in result.
+	existing []*workload
+}
+
+func (p *servicePlan) translate(images map[string]translate.Image, backedUp []string, draft bool) {
+	opts := p.options.TranslateOptions()
+	opts.Namespace = p.Namespace
+	opts.Node = p.site.home
+	opts.AddressPool = p.site.addressPool
+	opts.NodeAddress = address(p.site.node)
+	opts.Architecture = p.site.node.Status.NodeInfo.Architecture
+	opts.Local = p.site.local
+	opts.ClusterDomain = p.domain
+	opts.Images = images
+	opts.Draft = draft
+	opts.Choices = p.record.Choices
+	opts.BackedUp = backedUp
+	for _, name := range slices.Sorted(maps.Keys(p.claims)) {
+		opts.Claims = append(opts.Claims, *p.claims[name])
+	}
+	p.full = translate.Project(p.file, opts)
+	p.options.SetDefaultSize(p.full)
+	// A service cannot leave a shared pod without its neighbours.
+	selected := slices.Clone(p.options.Services)
+	for _, w := range p.workloads {
+		for _, s := range w.Services {
+			if w.has(p.options.Services...) {
+				selected = append(selected, s.Name)
+			}
+		}
+	}
+	p.result = p.full.Only(selected, !p.options.NoDeps)
+	if p.options.NoRecreate {
+		p.separateExisting()
+	}
+}
+
+// separateExisting takes the services that exist out of the result, so that their objects and their recorded mounts stay.
+func (p *servicePlan) separateExisting() {
+	selected := p.selected()
+	p.existing = filter.Slice(p.workloads, func(w *workload) bool { return w.has(selected...) })
+	names := serviceNames(p.existing)
+	missing := filter.Slice(selected, func(name string) bool { return !slices.Contains(names, name) })
+	p.result = p.full.Only(append(missing, ""), false) // an empty list would select all services
+}
+
+func (p *servicePlan) selected() []string {
+	var names []string
+	for _, w := range p.result.Workloads {
+		for _, s := range w.Services {
+			names = append(names, s.Name)
+		}
+	}
+	return names
+}
+
+// mounts returns the selected services' mounts as the record has them.
+func (p *servicePlan) mounts() []mount {
+	var all []mount
+	for _, t := range p.result.Mounts {
+		m := mount{Service: t.Service, Target: t.Target, ReadOnly: t.ReadOnly, HostPath: t.HostPath, Claim: t.Claim, SubPath: t.SubPath}
+		if t.HostPath != "" {
+			m.Node = p.site.node.Name
+			m.ByOptions = t.Source == ""
+		}
+		for _, c := range p.result.Claims {
+			if c.Object.Name == t.Claim {
+				m.Volume = c.DockerName
+				m.Disposable = t.Source == "" && c.From == "" && !c.External
+			}
+		}
+		if m.HostPath != "" || m.Claim != "" {
+			all = append(all, m)
+		}
+	}
+	return all
+}
