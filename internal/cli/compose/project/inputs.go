@@ -1,217 +1,167 @@
 package project
 
 import (
-	"bytes"
-	"errors"
+	"context"
+	"crypto/rand"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/compose-spec/compose-go/v2/consts"
-	"github.com/compose-spec/compose-go/v2/dotenv"
-	"github.com/compose-spec/compose-go/v2/paths"
-	"github.com/compose-spec/compose-go/v2/template"
-	"github.com/compose-spec/compose-go/v2/types"
-	"go.yaml.in/yaml/v4"
+	"github.com/compose-spec/compose-go/v2/loader"
+	"github.com/compose-spec/compose-go/v2/tree"
 )
 
-// maxInputs limits the Compose files that one search reads. A file counts each time that it is included.
-const maxInputs = 4096
+// maxIncludes limits the included files. A file counts each time that it is included.
+const maxIncludes = 4096
 
-// inputs finds the files that the loader has read, which the loader does not report.
+// inputs records the files that the loader opens. It parses nothing: the loader hands it each name just before it uses the name.
+//
+// As a loader.ResourceLoader, it also chooses the included files. Their paths are absolute, so every directory from which the loader
+// resolves a name is known. Where the loader does not say which of these directories applies, the name counts in each.
 type inputs struct {
 	files map[string]bool
-	reads int
-	// current is the current directory.
-	current string
+	// dirs has all project directories, the outermost first. dirsOf has those of each Compose file, the latest last.
+	dirs   []string
+	dirsOf map[string][]string
+
+	// mark begins each value below `include`. It disappears when the value is joined to a directory, and no file can guess it.
+	mark string
+	// values has the values below `include` in the document that the loader has just parsed.
+	values []string
+	// entryDirs has the directories of the present entry of `include`, which all its files share.
+	entryDirs []string
+	last      inclusion
+	count     int
 }
 
-// scope has what the loader applies to the references in a Compose file.
-type scope struct {
-	// dir is the base of the paths of Compose files, and envDir that of an include's env_file and project_directory.
-	dir, envDir string
-	variables   types.Mapping
+// inclusion is what Load leaves for Dir.
+type inclusion struct {
+	file string
+	// parents has the directories of the including file, and before those that file had until then.
+	parents, before []string
 }
 
-// inputsOf returns Project.Inputs and Project.Home for a project whose label files are not resolved yet.
-func (o Options) inputsOf(p *types.Project) (files []string, home string, err error) {
-	in := &inputs{files: map[string]bool{}}
-	if in.current, err = os.Getwd(); err != nil {
-		return nil, "", err
-	}
-	home = p.WorkingDir
-	environ := types.NewMapping(o.Environ)
-	named := len(o.Files) > 0 || environ[consts.ComposeFilePath] != ""
-	defaultEnv := len(o.namedEnvFiles()) == 0
-	if defaultEnv {
-		in.add(filepath.Join(p.WorkingDir, ".env"))
-	}
-	if len(o.Files) == 0 && o.Directory == "" {
-		if defaultEnv {
-			in.add(".env")
-		}
-		if !named && p.Environment[consts.ComposeFilePath] != "" { // .env has chosen the files, and so their directory
-			home = in.current
-		}
-	}
-	for _, s := range p.AllServices() {
-		in.add(s.LabelFiles...)
-		for _, hook := range s.PreStart {
-			in.add(hook.LabelFiles...)
-		}
-	}
-	for _, file := range p.ComposeFiles {
-		if !named {
-			in.add(file)
-		}
-		if err := in.search(file, scope{p.WorkingDir, p.WorkingDir, p.Environment}); err != nil {
-			return nil, "", err
-		}
-	}
-	return slices.Sorted(maps.Keys(in.files)), home, nil
+func newInputs() *inputs {
+	return &inputs{files: map[string]bool{}, dirsOf: map[string][]string{}, mark: rand.Text() + "/../"}
 }
 
-// add records the regular files among the paths, and returns them.
-func (in *inputs) add(list ...string) (added []string) {
-	for _, path := range list {
-		if describe(path, false).Kind == RegularFile {
-			in.files[join(in.current, path)] = true
-			added = append(added, path)
-		}
-	}
-	return added
-}
-
-// documents returns the YAML documents of a file. A pipe has none, since the loader has emptied it.
-func (in *inputs) documents(file string) ([]map[string]any, error) {
-	in.reads++
-	if in.reads > maxInputs {
-		return nil, fmt.Errorf("the project includes or extends more than %d files: merge some", maxInputs)
-	}
-	if describe(file, false).Kind != RegularFile {
-		return nil, nil
-	}
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return nil, err
-	}
-	var all []map[string]any
-	for decoder := yaml.NewDecoder(bytes.NewReader(text)); ; {
-		var document map[string]any
-		if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
-			return all, nil
-		} else if err != nil {
-			return nil, fmt.Errorf("read %s: %w", file, err)
-		}
-		all = append(all, document)
-	}
-}
-
-// search adds the files to which a Compose file refers.
-func (in *inputs) search(file string, s scope) error {
-	documents, err := in.documents(file)
-	if err != nil {
-		return err
-	}
-	for _, document := range documents {
-		entries, _ := document["include"].([]any)
-		for _, entry := range entries {
-			if err := in.searchInclude(entry, s); err != nil {
-				return err
-			}
-		}
-	}
-	return in.searchExtends(documents, s, map[string]bool{})
-}
-
-func (in *inputs) searchInclude(entry any, s scope) error {
-	fields, ok := entry.(map[string]any)
-	if !ok {
-		fields = map[string]any{"path": entry}
-	}
-	files := s.paths(s.dir, fields["path"])
-	if len(files) == 0 {
-		return nil
-	}
-	inner := scope{dir: filepath.Dir(files[0])}
-	inner.envDir = inner.dir
-	if rel, err := filepath.Rel(s.dir, inner.dir); err == nil {
-		inner.envDir = rel // the loader resolves it from the current directory
-	}
-	if dirs := s.paths("", fields["project_directory"]); len(dirs) > 0 {
-		inner.dir = join(s.envDir, dirs[0])
-		inner.envDir = dirs[0]
-	}
-	envFiles := s.paths(s.envDir, fields["env_file"])
-	if len(envFiles) == 0 {
-		envFiles = []string{filepath.Join(inner.dir, ".env")}
-	}
-	variables, err := dotenv.GetEnvFromFile(s.variables, in.add(envFiles...))
-	if err != nil {
-		return err
-	}
-	inner.variables = s.variables.Clone().Merge(variables)
-	for _, file := range in.add(files...) {
-		if err := in.search(file, inner); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// searchExtends adds the files that any service of the documents extends, and so on. seen has the files searched so far.
-func (in *inputs) searchExtends(documents []map[string]any, s scope, seen map[string]bool) error {
-	var files []string
-	for _, document := range documents {
-		services, _ := document["services"].(map[string]any)
-		for _, service := range services {
-			fields, _ := service.(map[string]any)
-			extends, _ := fields["extends"].(map[string]any)
-			for _, file := range s.paths("", extends["file"]) {
-				files = append(files, in.add(join(s.dir, file), join(s.dir, paths.ExpandUser(file)))...)
-			}
-		}
-	}
+// begin names the project's directory and its Compose files.
+func (in *inputs) begin(dir string, files []string) error {
+	in.dirs = []string{dir}
 	for _, file := range files {
-		if seen[file] {
-			continue
-		}
-		seen[file] = true
-		extended, err := in.documents(file)
-		if err == nil {
-			err = in.searchExtends(extended, scope{dir: filepath.Dir(file), variables: s.variables}, seen)
-		}
+		path, err := filepath.Abs(file)
 		if err != nil {
 			return err
 		}
+		in.dirsOf[path] = []string{dir}
 	}
 	return nil
 }
 
-// paths returns the paths in a string or a list, with their variables resolved. Relative paths start at dir.
-func (s scope) paths(dir string, value any) []string {
-	items, isList := value.([]any)
-	if !isList {
-		items = []any{value}
+// attach makes the loader report to in. The loader matches the keys of an entry in any case, so all keys count.
+func (in *inputs) attach(o *loader.Options) {
+	o.ResourceLoaders = []loader.ResourceLoader{in}
+	for _, path := range []tree.Path{"include.[]", "include.[].*", "include.[].*.[]"} {
+		o.Interpolate.TypeCastMapping[path] = in.markValue
 	}
-	var out []string
-	for _, item := range items {
-		text, _ := item.(string)
-		resolved, err := template.Substitute(text, s.variables.Resolve)
-		if err == nil && resolved != "" { // after an error, the loader would have failed if it had used the value
-			out = append(out, join(dir, resolved))
-		}
-	}
-	return out
 }
 
-// join leaves an absolute path as it is, as the loader does: without its "..", a path with a link names another file.
-func join(dir, path string) string {
-	if filepath.IsAbs(path) {
-		return path
+// markValue notes and marks a value below `include`. It makes an absolute path relative, because the loader would not pass an
+// absolute project_directory to Dir.
+func (in *inputs) markValue(value string) (any, error) {
+	if value == "" {
+		return value, nil
 	}
-	return filepath.Join(dir, path)
+	if filepath.IsAbs(value) {
+		drive := filepath.VolumeName(value)
+		if !strings.EqualFold(drive, filepath.VolumeName(in.dirs[0])) {
+			return nil, fmt.Errorf("%s is on another drive: move it to the project's drive", value)
+		}
+		depth := 0
+		for _, dir := range in.dirs {
+			depth = max(depth, strings.Count(dir, string(filepath.Separator)))
+		}
+		value = strings.Repeat("../", depth) + value[len(drive):]
+	}
+	in.values = append(in.values, value)
+	return in.mark + value, nil
+}
+
+// Accept reports whether a name is of `include`. Any other name is of `extends`: Accept records it, and the loader resolves it.
+func (in *inputs) Accept(name string) bool {
+	if name == "" || strings.HasPrefix(name, in.mark) {
+		return true
+	}
+	in.add(joinEach(in.dirs, name)...)
+	return false
+}
+
+// Load returns the path of an included file.
+func (in *inputs) Load(ctx context.Context, name string) (string, error) {
+	from, _ := ctx.Value(consts.ComposeFileKey{}).(string)
+	parents := in.dirsOf[from]
+	if len(parents) == 0 {
+		return "", fmt.Errorf("%q cannot include other files: name it with -f", from)
+	}
+	in.count += len(parents)
+	if in.count > maxIncludes {
+		return "", fmt.Errorf("the project includes more than %d files: merge some, or remove the cycle", maxIncludes)
+	}
+	for _, value := range in.values { // the env_files are among them
+		in.add(joinEach(parents, value)...)
+	}
+	in.values = nil
+	file := filepath.Join(parents[len(parents)-1], name)
+	in.add(file)
+	in.last = inclusion{file: file, parents: parents, before: in.dirsOf[file]}
+	in.dirsOf[file] = withLast(in.last.before, in.entryDirs)
+	return file, nil
+}
+
+// Dir follows the Load of an entry's first file. name is that file, or else the entry's project_directory.
+func (in *inputs) Dir(name string) string {
+	in.entryDirs = []string{filepath.Dir(name)}
+	if name != in.last.file {
+		in.entryDirs = joinEach(in.last.parents, name)
+	}
+	in.dirsOf[in.last.file] = withLast(in.last.before, in.entryDirs)
+	for _, dir := range in.entryDirs {
+		if !slices.Contains(in.dirs, dir) {
+			in.dirs = append(in.dirs, dir)
+		}
+	}
+	in.add(joinEach(in.entryDirs, ".env")...)
+	return in.entryDirs[len(in.entryDirs)-1]
+}
+
+// add records the paths that have contents. Devices and pipes have contents too.
+func (in *inputs) add(paths ...string) {
+	for _, path := range paths {
+		if info, err := os.Stat(path); err == nil && !info.IsDir() && path != os.DevNull {
+			in.files[path] = true
+		}
+	}
+}
+
+func (in *inputs) sorted() []string { return slices.Sorted(maps.Keys(in.files)) }
+
+// withLast returns a copy of list that ends with last, and has those items nowhere else.
+func withLast(list, last []string) []string {
+	return append(slices.DeleteFunc(slices.Clone(list), func(s string) bool { return slices.Contains(last, s) }), last...)
+}
+
+// joinEach leaves an absolute path as it is, as the loader does: without its "..", a path with a link names another file.
+func joinEach(dirs []string, path string) []string {
+	if filepath.IsAbs(path) {
+		return []string{path}
+	}
+	var all []string
+	for _, dir := range dirs {
+		all = append(all, filepath.Join(dir, path))
+	}
+	return all
 }

@@ -48,3 +48,44 @@ func TestEnvFileCannotMoveTheHome(t *testing.T) {
 		t.Errorf("with -f, the home is %s and the inputs are %q, want %s and none", p.Home, p.Inputs, p.WorkingDir)
 	}
 }
+
+func TestIncludedFilesKeepTheirDirectories(t *testing.T) {
+	dir := enter(t, map[string]string{
+		"compose.yaml": "include: [a/one.yaml, {path: a/three.yaml, project_directory: '${HERE}/c'}]",
+		"a/one.yaml":   "include: [b/two.yaml]\nservices: {one: {image: a, volumes: ['./x:/x', '${HERE}/fixed:/y']}}",
+		"a/b/two.yaml": "services: {two: {image: a, volumes: [{type: bind, source: x, target: /x}]}}",
+		"a/three.yaml": "include: [four.yaml]",
+		"c/four.yaml":  "services: {four: {image: a, volumes: ['./x:/x', '${HERE}/c/x:/y']}}",
+	})
+	got := map[string]bool{}
+	for name, path := range load(t, Options{Environ: []string{"HERE=" + dir}}).Paths {
+		got[strings.TrimPrefix(name, dir)] = path.Relative
+	}
+	if diff := cmp.Diff(map[string]bool{"/a/x": true, "/fixed": false, "/a/b/x": true, "/c/x": true}, got); diff != "" {
+		t.Errorf("the sources, and whether they are relative (-want +got):\n%s", diff)
+	}
+}
+
+func TestIncludeCycleEnds(t *testing.T) {
+	for _, text := range []string{"include: [compose.yaml]", "include: [{path: [empty.yaml, compose.yaml]}]"} {
+		enter(t, map[string]string{"compose.yaml": text, "empty.yaml": ""})
+		if _, err := Load(t.Context(), Options{}); err == nil || !strings.Contains(err.Error(), "cycle") {
+			t.Errorf("%s: got %v, want an error about the cycle", text, err)
+		}
+	}
+}
+
+func TestSelfNamed(t *testing.T) {
+	for _, c := range []struct {
+		key, env, flag string
+		want           bool
+	}{
+		{}, {key: "name: myapp"}, {key: "name: vault", flag: "vault"},
+		{key: "name: vault", want: true}, {env: "COMPOSE_PROJECT_NAME=vault", want: true},
+	} {
+		enter(t, map[string]string{"compose.yaml": c.key + "\nservices: {a: {image: a}}", ".env": c.env})
+		if got := load(t, Options{Name: c.flag}).SelfNamed; got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}

@@ -52,24 +52,14 @@ const (
 	maxEntries = 256
 )
 
-// inspect describes the paths that p names. unresolved loads the project with its paths as they are written.
-func inspect(p *types.Project, unresolved func() (*types.Project, error)) (map[string]Path, error) {
+// inspect describes the paths that p names.
+func inspect(p *types.Project, isRelative func(source string) bool) map[string]Path {
 	paths := map[string]Path{}
-	if binds := bindSources(p); len(binds) > 0 {
-		written, err := unresolved()
-		if err != nil {
-			return nil, err
-		}
-		relative := map[string]bool{}
-		asWritten := bindSources(written)
-		for mount, source := range binds {
-			relative[source] = relative[source] || !filepath.IsAbs(asWritten[mount])
-		}
-		for source, isRelative := range relative {
-			path := describe(source, isRelative)
-			path.Relative = isRelative
-			paths[source] = path
-		}
+	for source := range bindSources(p) {
+		relative := isRelative(source)
+		path := describe(source, relative)
+		path.Relative = relative
+		paths[source] = path
 	}
 	for _, file := range secretFiles(p) {
 		file = filepath.Clean(file)
@@ -77,7 +67,7 @@ func inspect(p *types.Project, unresolved func() (*types.Project, error)) (map[s
 		path.Relative = paths[file].Relative
 		paths[file] = path
 	}
-	return paths, nil
+	return paths
 }
 
 // secretFiles returns the files of secrets and configs, sorted.
@@ -93,23 +83,17 @@ func secretFiles(p *types.Project) []string {
 	return slices.DeleteFunc(files, func(file string) bool { return file == "" })
 }
 
-// mountID identifies a mount. hook is 0 for the service's own container.
-type mountID struct {
-	service, target string
-	hook            int
-}
-
-func bindSources(p *types.Project) map[mountID]string {
-	sources := map[mountID]string{}
-	for name, s := range p.AllServices() {
+func bindSources(p *types.Project) map[string]bool {
+	sources := map[string]bool{}
+	for _, s := range p.AllServices() {
 		lists := [][]types.ServiceVolumeConfig{s.Volumes}
 		for _, hook := range s.PreStart {
 			lists = append(lists, hook.Volumes)
 		}
-		for i, list := range lists {
+		for _, list := range lists {
 			for _, v := range list {
 				if v.Type == types.VolumeTypeBind {
-					sources[mountID{name, v.Target, i}] = filepath.Clean(v.Source)
+					sources[filepath.Clean(v.Source)] = true
 				}
 			}
 		}

@@ -3,6 +3,7 @@ package project
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/cli"
+	"github.com/compose-spec/compose-go/v2/consts"
+	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
@@ -51,6 +54,8 @@ type Project struct {
 	Loaded []string
 	// Home is the directory that the user has chosen. It is WorkingDir, unless COMPOSE_FILE in .env has moved that.
 	Home string
+	// SelfNamed means that the files, not the user or the directory, have chosen the name. It may be that of another project.
+	SelfNamed bool
 	// Warnings has the loader's warnings, for example about unset variables.
 	Warnings []string
 }
@@ -74,12 +79,21 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 		return nil, err
 	}
 	defer cleanup()
-	loaded, err := files.load(ctx)
+	in := newInputs()
+	sources := writtenSources{}
+	loaded, err := files.load(ctx, in, sources)
 	if err != nil {
 		return nil, err
 	}
 	envFiles := envFilesOf(loaded)
-	read, home, err := files.inputsOf(loaded)
+	for _, s := range loaded.AllServices() {
+		in.add(s.LabelFiles...)
+		for _, hook := range s.PreStart {
+			in.add(hook.LabelFiles...)
+		}
+	}
+	read := in.sorted()
+	home, err := files.homeOf(loaded)
 	if err != nil {
 		return nil, err
 	}
@@ -89,12 +103,7 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 	if i := slices.Index(o.Files, "-"); i >= 0 {
 		loaded.ComposeFiles[i] = "-"
 	}
-	paths, err := inspect(loaded, func() (*types.Project, error) {
-		return files.load(ctx, cli.WithResolvedPaths(false), cli.WithoutLabelsResolution)
-	})
-	if err != nil {
-		return nil, err
-	}
+	paths := inspect(loaded, func(source string) bool { return sources.isRelative(source, in.dirs) })
 	for _, list := range envFiles {
 		for _, file := range list {
 			if _, known := paths[file]; !known {
@@ -110,7 +119,24 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 		Inputs:      read,
 		Loaded:      o.loadedFiles(loaded, read, envFiles),
 		Home:        home,
+		SelfNamed:   !o.hasChosenName(loaded.Name, home),
 	}, nil
+}
+
+// namesFiles reports whether the user has named the Compose files.
+func (o Options) namesFiles() bool {
+	return len(o.Files) > 0 || types.NewMapping(o.Environ)[consts.ComposeFilePath] != ""
+}
+
+func (o Options) homeOf(p *types.Project) (string, error) {
+	if !o.namesFiles() && o.Directory == "" && p.Environment[consts.ComposeFilePath] != "" { // .env has chosen the files' directory
+		return os.Getwd()
+	}
+	return p.WorkingDir, nil
+}
+
+func (o Options) hasChosenName(name, home string) bool {
+	return name == cmp.Or(o.Name, types.NewMapping(o.Environ)[consts.ComposeProjectName], loader.NormalizeProjectName(filepath.Base(home)))
 }
 
 func (o Options) loadedFiles(p *types.Project, inputs []string, envFiles map[string][]string) []string {
@@ -152,7 +178,7 @@ func envFilesOf(p *types.Project) map[string][]string {
 // maxInput limits a file on the standard input.
 const maxInput = 16 << 20
 
-// withStoredInput replaces the file "-" by a temporary copy of the standard input, since the files are read twice.
+// withStoredInput replaces the file "-" by a temporary copy of the standard input, since the loader knows only os.Stdin.
 func (o Options) withStoredInput() (_ Options, cleanup func(), err error) {
 	i := slices.Index(o.Files, "-")
 	if i < 0 {
@@ -182,20 +208,44 @@ func (o Options) withStoredInput() (_ Options, cleanup func(), err error) {
 	return o, cleanup, nil
 }
 
-func (o Options) load(ctx context.Context, more ...cli.ProjectOptionsFn) (*types.Project, error) {
+func (o Options) load(ctx context.Context, in *inputs, sources writtenSources) (*types.Project, error) {
 	envFiles := o.namedEnvFiles()
+	readDotEnv := func(options *cli.ProjectOptions) error {
+		if len(envFiles) == 0 {
+			in.add(options.EnvFiles...)
+		}
+		return cli.WithDotEnv(options)
+	}
+	attach := func(options *loader.Options) {
+		if options.Interpolate == nil { // the loader only locates the outermost files
+			return
+		}
+		options.Interpolate.TypeCastMapping = maps.Clone(options.Interpolate.TypeCastMapping) // it is a global table
+		in.attach(options)
+		sources.attach(options)
+	}
 	// The .env of the current directory may select the files. The .env beside these files is read after it.
-	options, err := cli.NewProjectOptions(o.Files, append(more,
+	options, err := cli.NewProjectOptions(o.Files, cli.WithLoadOptions(attach),
 		cli.WithWorkingDirectory(o.Directory), cli.WithEnv(o.Environ),
-		cli.WithEnvFiles(envFiles...), cli.WithDotEnv,
+		cli.WithEnvFiles(envFiles...), readDotEnv,
 		cli.WithConfigFileEnv, cli.WithDefaultConfigPath,
-		cli.WithEnvFiles(envFiles...), cli.WithDotEnv,
-		cli.WithDefaultProfiles(o.Profiles...), cli.WithName(o.Name), cli.WithoutEnvironmentResolution)...)
+		cli.WithEnvFiles(envFiles...), readDotEnv,
+		cli.WithDefaultProfiles(o.Profiles...), cli.WithName(o.Name), cli.WithoutEnvironmentResolution)
 	if err != nil {
 		return nil, err
 	}
 	if len(options.ConfigPaths) == 0 {
 		return nil, ErrNoFile
+	}
+	dir, err := options.GetWorkingDir()
+	if err != nil {
+		return nil, err
+	}
+	if err := in.begin(dir, options.ConfigPaths); err != nil {
+		return nil, err
+	}
+	if !o.namesFiles() {
+		in.add(options.ConfigPaths...)
 	}
 	return options.LoadProject(ctx)
 }
