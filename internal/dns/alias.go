@@ -60,7 +60,7 @@ func (z *zone) alias(rest []string) result {
 		return nxdomain()
 	}
 	// A namespace's aliases are only for the clients that search that namespace.
-	if z.cfg.Searches == nil || !z.cfg.Searches(z.from, rest[0]) {
+	if !z.searches(rest[0]) {
 		return nxdomain()
 	}
 	var all []netip.Addr
@@ -84,7 +84,7 @@ func (z *zone) shadows(rest []string) bool {
 	case 1:
 		return z.r.service(rest[0], alias[0]) != nil
 	case 2:
-		return z.r.service(alias[0], alias[1]) != nil
+		return z.visible(alias[0], alias[1]) != nil
 	}
 	return z.services(alias).rcode != dns.RcodeNameError
 }

@@ -102,3 +102,23 @@ func TestAliasesLeaveOtherNamesOnTheFastPath(t *testing.T) {
 		}
 	}
 }
+
+func TestPrivateServiceCapturesNoOutsideName(t *testing.T) {
+	e := cluster().Edit()
+	for _, namespace := range []string{"shop", "secret"} {
+		e.PutService(Service{Namespace: namespace, Name: "example", Headless: true, Private: true,
+			Endpoints: []Endpoint{endpoint("10.244.3.1", "www", true)}})
+	}
+	e.PutService(Service{Namespace: "default", Name: "way", ExternalName: "example.secret.svc" + z})
+	s := serve(t, Config{Searches: searchesAllButSecret}, e.Records())
+	for name, want := range map[string]int{
+		"example.secret": dns.RcodeNameError, "www.example.secret": dns.RcodeNameError,
+		"example.shop": dns.RcodeSuccess, "way.default": dns.RcodeSuccess,
+	} {
+		for _, network := range []string{"udp", "tcp"} {
+			if got := exchange(t, s, network, new(dns.Msg).SetQuestion(name+".svc"+z, dns.TypeA)); got.Rcode != want {
+				t.Errorf("%s over %s: got %s, want %s", name, network, words(got), dns.RcodeToString[want])
+			}
+		}
+	}
+}

@@ -38,6 +38,8 @@ type zone struct {
 	ttl    uint32
 	serial uint32
 	turn   int // how far to rotate
+	// chased means that name is the target of an external name, so no search list has produced it.
+	chased bool
 }
 
 // cut returns the labels of name below domain in lower case, last label first, and the domain as

@@ -74,7 +74,7 @@ type Config struct {
 	Cache     int              // cached upstream answers; default 2048, negative disables the cache
 	Metrics   *Metrics         // may be nil
 	// Searches reports whether a client has a namespace in its search list, and so gets the namespace's
-	// aliases. It is called only for the name of an alias. If it is nil, no client gets any.
+	// aliases and private services. It is called only for their names. If it is nil, no client gets any.
 	Searches func(client netip.Addr, namespace string) bool
 }
 
@@ -94,10 +94,13 @@ type Service struct {
 	ClusterIPs      []netip.Addr
 	Headless        bool
 	Aliases         []string
-	ExternalName    string // if set, all other fields except Namespace, Name and Aliases are ignored
+	ExternalName    string // if set, all other fields except Namespace, Name, Aliases and Private are ignored
 	Ports           []Port // unused if the service is headless
 	Endpoints       []Endpoint
 	PublishNotReady bool
+	// Private limits the service's names to the clients that [Config.Searches] accepts, and to external names that lead there. All
+	// pods search svc.ZONE, so a service example in a namespace com would otherwise be their example.com.
+	Private bool
 }
 
 // Port is a named port.

@@ -203,7 +203,7 @@ func (r *Records) lookup(name string) (records packed, exists, ok bool) {
 	switch {
 	case s == nil:
 		return "", false, true
-	case s.externalName != "" || strings.Contains(name, "._"):
+	case s.private || s.externalName != "" || strings.Contains(name, "._"):
 		return "", false, false
 	case name == "":
 		return s.addresses, s.exists(), true

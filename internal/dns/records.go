@@ -27,6 +27,7 @@ type service struct {
 	key          string // namespace/name
 	externalName string
 	headless     bool
+	private      bool
 	addresses    packed // the cluster IPs or, if it is headless, the endpoints
 	ports        []Port // nil if it is headless
 	hosts        []host // published endpoints, sorted by name
@@ -151,7 +152,7 @@ func (e *Edit) Records() *Records { return e.r.clone() }
 
 // compile converts names to lower case, drops unpublished endpoints and groups the rest by name.
 func compile(s Service) *service {
-	c := &service{key: objectKey(s.Namespace, s.Name), externalName: s.ExternalName}
+	c := &service{key: objectKey(s.Namespace, s.Name), externalName: s.ExternalName, private: s.Private}
 	if s.ExternalName != "" {
 		return c
 	}

@@ -189,6 +189,7 @@ func (s *Server) cluster(ctx context.Context, m, req *dns.Msg, labels []string, 
 		if labels, spelt, ok := cut(target, s.domain); ok {
 			next := *z
 			next.name = target
+			next.chased = true
 			next.domain = spelt
 			r = next.answer(labels)
 			m.Rcode = r.rcode

@@ -22,7 +22,7 @@ func (z *zone) services(rest []string) result {
 	case len(rest) > 4:
 		return nxdomain()
 	}
-	s := z.r.service(rest[0], rest[1])
+	s := z.visible(rest[0], rest[1])
 	if s == nil {
 		return nxdomain()
 	}
@@ -41,6 +41,19 @@ func (z *zone) services(rest []string) result {
 		return nxdomain()
 	}
 	return z.srv(s, func(p Port) bool { return p.Name == port && p.Protocol == proto })
+}
+
+// visible returns a service, or nil if it does not exist for this client.
+func (z *zone) visible(namespace, name string) *service {
+	s := z.r.service(namespace, name)
+	if s == nil || !s.private || z.chased || z.searches(namespace) {
+		return s
+	}
+	return nil
+}
+
+func (z *zone) searches(namespace string) bool {
+	return z.cfg.Searches != nil && z.cfg.Searches(z.from, namespace)
 }
 
 // service answers the service's own name.

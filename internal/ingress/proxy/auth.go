@@ -37,9 +37,31 @@ func (p *Proxy) authTransport(k authPoolKey) (*http.Transport, error) {
 		return p.newTransport(routing.HTTP, func(ctx context.Context, _, address string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, p.wait.connect)
 			defer cancel()
-			return p.dial(ctx, address, true)
+			return dialAuthServer(ctx, address, func(to string) (net.Conn, error) { return p.dial(ctx, to, true) })
 		}), nil
 	})
+}
+
+// dialAuthServer falls back on the route's addresses for a name NAME.NAMESPACE.svc that does not resolve: the cluster's DNS shows the
+// Services of a Compose project only to that project.
+func dialAuthServer(ctx context.Context, address string, dial func(string) (net.Conn, error)) (net.Conn, error) {
+	host, port, err := net.SplitHostPort(address)
+	if err != nil {
+		return nil, err
+	}
+	conn, err := dial(address)
+	var unresolved *net.DNSError
+	labels := strings.Split(host, ".")
+	if !errors.As(err, &unresolved) || len(labels) < 3 || labels[2] != "svc" {
+		return conn, err
+	}
+	allowed, _ := ctx.Value(reachKey{}).(reach)
+	for _, a := range allowed.service {
+		if conn, err = dial(net.JoinHostPort(a.String(), port)); err == nil {
+			break
+		}
+	}
+	return conn, err
 }
 
 // reach keeps a connection out of the cluster's networks, except for the addresses of one Service, and out of the

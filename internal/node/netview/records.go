@@ -8,6 +8,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/dns"
 )
 
@@ -84,6 +85,7 @@ func record(s *corev1.Service, parts *sliceSet) dns.Service {
 	out := dns.Service{
 		Namespace: s.Namespace, Name: s.Name, ClusterIPs: addresses(s.Spec.ClusterIPs),
 		Headless: s.Spec.ClusterIP == corev1.ClusterIPNone, PublishNotReady: s.Spec.PublishNotReadyAddresses,
+		Private: projects.Created("Service", s.Name, s.Labels), // a stranger's file may have chosen the names
 	}
 	out.Aliases, _ = podspec.ParseDNSAliases(s.Annotations[podspec.DNSAliases]) // the API refuses invalid values
 	if s.Spec.Type == corev1.ServiceTypeExternalName {
