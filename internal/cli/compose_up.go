@@ -36,7 +36,8 @@ func (t *translationFlags) add(cmd *cobra.Command) {
 	f.BoolVar(&t.withoutSocket, "without-docker-socket", false, "drop the mounts of Docker's socket; up records this")
 	f.BoolVar(&t.replicated, "replicated", false,
 		"survive the loss of a node: replicate the claims, and publish ports by load balancers; up records this")
-	f.StringSliceVar(&t.sizes, "size", nil, "first size of new claims, as SIZE or VOLUME=SIZE; default: 5Gi, or twice their data")
+	f.StringSliceVar(&t.sizes, "size", nil,
+		"first size of new claims, as SIZE or VOLUME=SIZE; default: 5Gi, 1Gi for an image's VOLUME, or twice their data")
 	f.StringSliceVar(&t.scales, "scale", nil, "number of a service's containers, as SERVICE=NUMBER")
 }
 

@@ -148,7 +148,7 @@ func (c *container) mountDockerVolume(s *storage, m mount) {
 		c.copyImageFiles(m, c.mountVolume(m.Target, corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}, vm))
 		return
 	case m.Source == "":
-		claim = s.addClaim("anonymous-volume:"+m.owner+":"+m.Target, m.owner+"-"+path.Base(m.Target), Claim{})
+		claim = s.addClaim("anonymous-volume:"+m.owner+":"+m.Target, m.owner+"-"+path.Base(m.Target), Claim{OfImage: m.ofImage})
 	case !defined:
 		c.refuse("volumes", "the volume "+m.Source+" is not defined", "add it to the file's `volumes`")
 		return

@@ -85,6 +85,8 @@ type Claim struct {
 	// claim's root under its base name.
 	From     string
 	FromFile bool
+	// OfImage means that only the image's VOLUME asks for the claim.
+	OfImage bool
 	// Sized means that Options.Sizes has set the size.
 	Sized bool
 }

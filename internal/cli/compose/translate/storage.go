@@ -37,8 +37,15 @@ type decision struct {
 // mount is an entry of `volumes`, or a VOLUME of an image. owner is the service that declares it.
 type mount struct {
 	types.ServiceVolumeConfig
-	owner string
+	owner   string
+	ofImage bool
 }
+
+// The first sizes of claims, which grow by themselves. Most VOLUMEs that a file leaves uncovered stay nearly empty.
+const (
+	firstSize        = "5Gi"
+	firstSizeOfImage = "1Gi"
+)
 
 func newStorage(t *translation) *storage {
 	s := &storage{
@@ -91,7 +98,10 @@ func (s *storage) addClaim(source, name string, c Claim) Claim {
 	if i := slices.IndexFunc(s.out.Claims, func(c Claim) bool { return c.Object.Name == name }); i >= 0 {
 		return s.out.Claims[i]
 	}
-	size := resource.MustParse("5Gi")
+	size := resource.MustParse(firstSize)
+	if c.OfImage {
+		size = resource.MustParse(firstSizeOfImage)
+	}
 	for _, key := range []string{name, c.Volume} {
 		if chosen, ok := s.opts.Sizes[key]; ok {
 			size = chosen
@@ -142,7 +152,7 @@ func ownMounts(owner string, config types.ContainerSpec) []mount {
 		if v.Type == types.VolumeTypeBind {
 			v.Source = filepath.Clean(v.Source)
 		}
-		out = append(out, mount{v, owner})
+		out = append(out, mount{ServiceVolumeConfig: v, owner: owner})
 	}
 	return out
 }
@@ -178,7 +188,8 @@ func (s *storage) mountsOf(service string) []mount {
 		covered := slices.ContainsFunc(mounts, func(m mount) bool { return m.Target == target }) ||
 			slices.ContainsFunc(config.Tmpfs, func(entry string) bool { return tmpfsTarget(entry) == target })
 		if !covered && target != "/" {
-			mounts = append(mounts, mount{types.ServiceVolumeConfig{Type: types.VolumeTypeVolume, Target: target}, service})
+			volume := types.ServiceVolumeConfig{Type: types.VolumeTypeVolume, Target: target}
+			mounts = append(mounts, mount{ServiceVolumeConfig: volume, owner: service, ofImage: true})
 		}
 	}
 	s.mounts[service] = mounts

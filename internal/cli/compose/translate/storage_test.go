@@ -5,6 +5,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -174,5 +175,18 @@ func TestLinksAreShown(t *testing.T) {
 	opts.WithoutDockerSocket = true
 	if r := Project(p, opts); len(r.Refusals) > 0 || len(template(r.Workloads[1]).Spec.Volumes) > 0 {
 		t.Errorf("without the socket: got the refusals %q and the mounts %v", r.Refusals, r.Mounts)
+	}
+}
+
+func TestVolumeOfAnImageStartsSmall(t *testing.T) {
+	opts := withImage()
+	opts.Images = map[string]Image{"i": {Volumes: []string{"/cache", "/data"}}}
+	var got []string
+	for _, c := range Project(load(t, "services: {a: {image: i, volumes: [/data]}}"), opts).Claims {
+		got = append(got, c.Object.Name+" "+c.Object.Spec.Resources.Requests.Storage().String())
+	}
+	slices.Sort(got)
+	if want := []string{"a-cache 1Gi", "a-data 5Gi"}; !slices.Equal(got, want) {
+		t.Errorf("got the claims %q, want %q", got, want)
 	}
 }
