@@ -73,6 +73,9 @@ func run(ctx context.Context, c nodeconfig.Config) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, closeParts()) }()
+	if err := id.Publish(filepath.Join(c.RunDir, pki.PublishedFile)); err != nil { // it tells `wherry compose` where it runs
+		log.Warn("publish certificate failed", "err", err)
+	}
 	cfg, err := c.Node()
 	if err != nil {
 		return err

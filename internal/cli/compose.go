@@ -133,6 +133,10 @@ func (c *composeCommands) open(name string, do func(*deploy.Project) error) erro
 	if err != nil {
 		return err
 	}
+	host, err := c.thisHost()
+	if err != nil {
+		return err
+	}
 	conn, err := c.connect(c.address)
 	if err != nil {
 		return err
@@ -156,7 +160,7 @@ func (c *composeCommands) open(name string, do func(*deploy.Project) error) erro
 		HasBackups: func(ctx context.Context) (bool, error) {
 			return hasBackups(ctx, wherryv1.NewBackupsClient(conn))
 		},
-		Host:     deploy.ThisHost(),
+		Host:     host,
 		Engine:   docker.Find(),
 		Out:      c.aboveLine().Out,
 		ErrOut:   c.ErrOut,

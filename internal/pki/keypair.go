@@ -40,6 +40,8 @@ type KeyPair struct {
 	cert    atomic.Pointer[tls.Certificate]
 	change  sync.Mutex    // held while cas or cert is replaced
 	adopted chan struct{} // signals a new CA: renew the certificate
+
+	published string // see Publish; guarded by change
 }
 
 // NewKeyPair creates a key, certifies it, and writes both into dir like SaveKeyPair.
@@ -155,7 +157,7 @@ func (k *KeyPair) Replace(cert []byte) error {
 		k.cert.Store(before)
 		return err
 	}
-	return nil
+	return k.publishLocked()
 }
 
 // current reports whether the certificate in use is signed by the current CA.

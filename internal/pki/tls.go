@@ -151,6 +151,10 @@ func (v *Verifier) signed(c *x509.Certificate, shown []*x509.Certificate, fresh 
 func chain(c, ca *x509.Certificate, usage x509.ExtKeyUsage) error {
 	roots := x509.NewCertPool()
 	roots.AddCert(ca)
+	return chainToAny(c, roots, usage)
+}
+
+func chainToAny(c *x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) error {
 	_, err := c.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: c.NotBefore.Add(skew), KeyUsages: []x509.ExtKeyUsage{usage}})
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNotOurs, err)

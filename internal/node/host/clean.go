@@ -22,6 +22,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/nodeconfig"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/node/storage"
+	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/pki/revoked"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
@@ -183,7 +184,7 @@ func (h *Host) clean(ctx context.Context, c nodeconfig.Config) (pods int, err er
 	}
 	state := []string{
 		"pods", "netns", "volumes", "status", "hooks", "frozen", "drbd-minors", nodeconfig.ReplicaSessions, "devices.json",
-		"noded-debug.sock",
+		"noded-debug.sock", pki.PublishedFile,
 	}
 	for _, name := range state {
 		if err := os.RemoveAll(beneath.Join(c.RunDir, name)); err != nil {

@@ -50,6 +50,30 @@ func (p *accessPlan) showAccess(ctx context.Context, pending []need) error {
 	if err != nil {
 		return err
 	}
+	return p.show(ctx, all, p.asks() && !p.options.DryRun)
+}
+
+// asks reports whether there is a user to ask.
+func (p *accessPlan) asks() bool { return p.Ask != nil && !p.options.Yes }
+
+// allowReading asks about the foreign files that a command sends although it starts nothing: those whose values can be anywhere in
+// the project, even in the name of an image, and those of some workloads.
+func (p *accessPlan) allowReading(ctx context.Context, sent []*workload) error {
+	all := p.settings()
+	for _, w := range sent {
+		all = append(all, filter.Slice(p.filesSent(w), p.needsConsent)...)
+	}
+	return p.show(ctx, all, p.asks())
+}
+
+const everyService = "all services"
+
+// settings returns the foreign files that the loader has read, unless they are granted.
+func (p *accessPlan) settings() []access {
+	return filter.Slice(p.outside(everyService, "the settings in", p.file.Inputs), p.needsConsent)
+}
+
+func (p *accessPlan) show(ctx context.Context, all []access, ask bool) error {
 	all = filter.Slice(unique(all), func(a access) bool { return !slices.Contains(p.shown, a) })
 	p.shown = append(p.shown, all...)
 	asked := filter.Slice(all, p.needsConsent)
@@ -62,7 +86,7 @@ func (p *accessPlan) showAccess(ctx context.Context, pending []need) error {
 	for _, a := range filter.Slice(asked, func(a access) bool { return !a.once }) {
 		p.record.Granted = append(p.record.Granted, a.String())
 	}
-	if len(asked) == 0 || p.options.Yes || p.options.DryRun {
+	if len(asked) == 0 || !ask {
 		return nil
 	}
 	return p.out.confirm(ctx, "Continue?")
@@ -82,8 +106,7 @@ func (p *accessPlan) allAccess(pending []need) ([]access, error) {
 	if err != nil {
 		return nil, err
 	}
-	const everyService = "all services"
-	all := slices.Concat(filter.Slice(p.outside(everyService, "the settings in", p.file.Inputs), p.needsConsent), p.imports())
+	all := slices.Concat(p.settings(), p.imports())
 	if last, now := p.record.Last.Directory, p.options.Origin.Directory; last != "" && last != now {
 		text := fmt.Sprintf("the data of the project %s that was last started from %q, for the files in %q", p.Name, last, now)
 		all = append(all, access{service: everyService, text: text})

@@ -2,10 +2,20 @@ package deploy
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"google.golang.org/grpc"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 // decline makes the user answer no.
@@ -35,6 +45,8 @@ func TestHostileFileNeedsConsent(t *testing.T) {
 		{name: "a parent of a link", keys: "env_file: HOME/l/../.env", link: [2]string{"l", "OTHER/sub"},
 			want: []string{`which leads to "OTHER/.env"`}},
 		{name: "a linked .env", link: [2]string{".env", "OTHER/.env"}, want: []string{`which leads to "OTHER/.env"`}},
+		{name: "a key that only the loader drops", rest: "include: [{path: /dev/null, env_file: OTHER/.env, 1: !reset null}]",
+			want: []string{`settings in "OTHER/.env"`}},
 		{name: "extends", keys: "extends: {file: OTHER/compose.yaml, service: db}", want: []string{`settings in "OTHER/compose.yaml"`}},
 		{name: "a hook's secret", keys: "pre_start: [{command: x, secrets: [s]}]", rest: "secrets: {s: {file: OTHER/.env}}",
 			want: []string{`a: a copy of "OTHER/.env"`}},
@@ -98,11 +110,84 @@ func TestAnotherProjectsNameNeedsConsent(t *testing.T) {
 
 func TestForeignDockerVolumeNeedsConsent(t *testing.T) {
 	t.Parallel()
+	for _, name := range []string{"vault_data", "shop_/../vault_data", "shop_old_data", "shop_data/x", "shop_data"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newFixture(t)
+			w.decline()
+			w.dockerHas(name)
+			file := w.load("services: {a: {image: app, volumes: [data:/d]}}\nvolumes: {data: {name: " + name + "}}")
+			file.SelfNamed = name == "shop_data"
+			_, err := w.project().Up(t.Context(), file, UpOptions{Import: []string{All}})
+			w.refused(err, "the answer was not yes")
+		})
+	}
+}
+
+func TestLinkThroughProcNeedsConsent(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t)
 	w.decline()
-	w.dockerHas("vault_data")
-	const file = "services: {a: {image: app, volumes: [data:/d]}}\nvolumes: {data: {name: vault_data}}"
-	w.refused(w.tryUp(file, UpOptions{Import: []string{All}}), "the answer was not yes")
+	name := filepath.Join(t.TempDir(), "deleted")
+	w.write(name, "TOKEN=secret")
+	f, err := os.Open(name)
+	w.must(errors.Join(err, os.Remove(name)))
+	defer f.Close()
+	w.link(".env", fmt.Sprint("/proc/self/fd/", f.Fd()))
+	w.refused(w.tryUp("services: {a: {image: app}}", UpOptions{}), "the answer was not yes")
+}
+
+// onlyReads fails the test at any request that could carry a value of the project's files.
+type onlyReads struct {
+	wherryv1.ImagesClient
+	w *fixture
+}
+
+func (o onlyReads) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method != http.MethodGet {
+		o.w.t.Errorf("%s %s precedes the answer", r.Method, r.URL)
+	}
+	return o.w.RoundTrip(r)
+}
+
+func (o onlyReads) InspectImage(
+	_ context.Context, r *wherryv1.InspectImageRequest, _ ...grpc.CallOption,
+) (grpc.ServerStreamingClient[wherryv1.InspectImageResponse], error) {
+	o.w.t.Errorf("the node hears of %s before the answer", r.GetReference())
+	return imageStream{}, nil
+}
+
+func TestNothingLeavesBeforeTheAnswer(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.decline()
+	w.Images = onlyReads{w: w}
+	config := &rest.Config{Host: "http://cluster.test", Transport: onlyReads{w: w}, QPS: -1}
+	w.Kube = kubernetes.NewForConfigOrDie(config)
+	w.Dynamic = dynamic.NewForConfigOrDie(config)
+	other := w.write(filepath.Join(t.TempDir(), ".env"), "TOKEN=secret")
+	w.write("inner.yaml", "services: {web: {image: 'registry.test/x:${TOKEN}'}}")
+	inName := "include: [{path: inner.yaml, env_file: " + other + "/.env}]"
+	const no = "the answer was not yes"
+	for _, text := range []string{inName, "services: {web: {image: app, env_file: " + other + "/.env}}"} {
+		w.refused(w.tryUp(text, UpOptions{}), no)
+		w.refused(w.tryUp(text, UpOptions{DryRun: true}), no)
+		_, err := w.project().Run(t.Context(), w.load(text), RunOptions{Service: "web"})
+		w.refused(err, no)
+	}
+	w.refused(w.project().Pull(t.Context(), w.load(inName), PullOptions{}), no)
+	_, err := w.project().Convert(t.Context(), w.load(inName), UpOptions{})
+	w.refused(err, no)
+}
+
+func TestNodeCannotPoseAsThisMachine(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.put(strings.Replace(nodeManifest("n2", ""), "name: n2", "name: n1", 1))
+	w.Host = HostID{"n2", "n2"}
+	w.dockerHas("shop_data")
+	w.up(database("data:/data"), UpOptions{Import: []string{All}})
+	w.printed("On node n2")
 }
 
 func (w *fixture) forgeRecord(namespace, text string) {

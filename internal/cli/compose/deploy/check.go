@@ -80,7 +80,7 @@ func (p *preflight) checkOwners() {
 	for _, o := range p.changes.allObjects() {
 		switch live := p.objects[keyOf(o)]; {
 		case live == nil:
-		case !p.scope.owns(live):
+		case !p.scope.owns(live) || isCopy(live):
 			p.found.refuse("%v exists, and is not of this project: rename the service, or delete that object", keyOf(o))
 		case live.GetDeletionTimestamp() != nil:
 			p.found.refuse("%v is being deleted: repeat the command when it is gone", keyOf(o))

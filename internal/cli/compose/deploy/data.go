@@ -30,6 +30,8 @@ type fill struct {
 	path string
 	// bind means that path is the source of a bind mount, which the file still names.
 	bind bool
+	// own means that path is Docker's volume of this very project.
+	own bool
 }
 
 // decision is what the flags say about data that could be left behind.
@@ -284,7 +286,7 @@ func (p *dataPlan) planFromDocker(c translate.Claim, mounts []mount, inventory f
 		p.found.refuse("Docker's volume %s is in use: stop %s first, for example with `docker compose stop`",
 			volume.Name, strings.Join(volume.Running, ", "))
 	default:
-		p.addImport(c, fill{claim: c.Object, path: volume.Dir})
+		p.addImport(c, fill{claim: c.Object, path: volume.Dir, own: volume.IsOf(p.Name) && !p.file.SelfNamed})
 	}
 }
 

@@ -144,3 +144,22 @@ func TestSharedNetworkKeepsOtherProjectsNames(t *testing.T) {
 		t.Errorf("the shared network has %q, want the Service of shop", left)
 	}
 }
+
+func TestCopiedLabelsAreNotPruned(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.up(shop, UpOptions{})
+	exposed := w.objects["services/shop/db"].DeepCopy()
+	exposed.SetName("exposed")
+	exposed.SetLabels(w.objects["deployments/shop/db"].GetLabels())
+	w.store(exposed)
+	copied := w.objects["deployments/shop/db"].DeepCopy()
+	copied.SetName("copied")
+	w.store(copied)
+	w.put("{apiVersion: v1, kind: Service, metadata: {name: of-pod, namespace: shop, labels: {compose.wherry.dev/project: shop}}}")
+	w.refused(w.tryUp("services: {exposed: {image: app}}", UpOptions{}), "is not of this project")
+	w.up(shop, UpOptions{RemoveOrphans: true})
+	w.must(w.project().Down(t.Context(), DownOptions{}))
+	w.has("services", "exposed", "of-pod")
+	w.has("deployments", "copied")
+}

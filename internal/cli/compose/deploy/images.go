@@ -15,6 +15,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/docker"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
@@ -62,6 +63,15 @@ func (p *imagePlan) needs() []need {
 		}
 	}
 	return all
+}
+
+// possibleBuilds returns the images that would be built if the node had none.
+func (p *imagePlan) possibleBuilds() []need {
+	all := p.needs()
+	for i, n := range all {
+		_, all[i].build = p.howToGet(n, false)
+	}
+	return filter.Slice(all, func(n need) bool { return n.build })
 }
 
 // findImages reads the images that the node has. It returns the images to pull or build, and a refusal for each image
@@ -265,6 +275,9 @@ func (p *Project) Pull(ctx context.Context, file *project.Project, o PullOptions
 	if err != nil {
 		return err
 	}
+	if err := pl.access.allowReading(ctx, nil); err != nil {
+		return err
+	}
 	var pending []need
 	for _, n := range pl.images.needs() {
 		leftToBuild := n.buildable && (o.IgnoreBuildable || n.service.Image == "")
@@ -288,6 +301,9 @@ func (p *Project) Convert(ctx context.Context, file *project.Project, o UpOption
 	o.NoBuild = true
 	pl, err := p.newPlan(ctx, file, o)
 	if err != nil {
+		return nil, err
+	}
+	if err := pl.access.allowReading(ctx, nil); err != nil {
 		return nil, err
 	}
 	pending, _, err := pl.images.findImages(ctx) // the translation warns of the images that are missing

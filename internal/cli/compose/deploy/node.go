@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -18,20 +16,12 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// HostID identifies a running system. Cloned machines share a MachineID, and containers share the BootID of their host.
-type HostID struct{ MachineID, BootID string }
-
-// ThisHost returns the HostID of this process. It is the zero value on other systems than Linux.
-func ThisHost() HostID {
-	line := func(file string) string {
-		text, _ := os.ReadFile(file) // without the file, this machine is no node
-		return strings.TrimSpace(string(text))
-	}
-	return HostID{MachineID: line("/etc/machine-id"), BootID: line("/proc/sys/kernel/random/boot_id")}
-}
+// HostID identifies the machine that runs a command. Node is the name in its noded's certificate, which no other node can claim.
+// BootID tells it from a machine that has since joined under that name.
+type HostID struct{ Node, BootID string }
 
 func (h HostID) is(n *corev1.Node) bool {
-	return h.BootID != "" && h == HostID{n.Status.NodeInfo.MachineID, n.Status.NodeInfo.BootID}
+	return h.BootID != "" && h == HostID{n.Name, n.Status.NodeInfo.BootID}
 }
 
 func address(n *corev1.Node) string {

@@ -194,6 +194,7 @@ func hashed(typed translate.Object) (*object, error) {
 	}
 	delete(fields, "status")
 	o := &object{Object: fields}
+	o.SetLabels(merged(o.GetLabels(), map[string]string{projects.CreatedLabel: projects.CreatedValue(o.GetKind(), o.GetName())}))
 	hash, err := hashOf(fields)
 	o.SetLabels(merged(o.GetLabels(), map[string]string{hashKey: hash})) // the ingress warns of annotations that it does not know
 	return o, err

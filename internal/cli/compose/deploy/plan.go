@@ -153,3 +153,34 @@ func (p *plan) check(ctx context.Context, also Refusals) error {
 	}
 	return nil
 }
+
+// askFirst gets the user's consent before any value of the files leaves the process: the search for an image tells its name to a node
+// or a registry, and the checks send Secrets to the API and its webhooks. Until the answer, it only reads the cluster's state.
+func (p *plan) askFirst(ctx context.Context) error {
+	if !p.access.asks() {
+		return nil
+	}
+	p.translate(false)
+	if err := p.changes.arrange(); err != nil {
+		return err
+	}
+	if p.options.DryRun {
+		return p.access.allowReading(ctx, p.changes.wanted)
+	}
+	if err := p.data.planData(ctx); err != nil {
+		return err
+	}
+	builds := p.images.possibleBuilds()
+	all, err := p.access.allAccess(builds)
+	if err != nil || !slices.ContainsFunc(all, p.access.needsConsent) {
+		return err
+	}
+	var refusals Refusals
+	for _, f := range p.services.result.Refusals {
+		refusals.add("%v", f)
+	}
+	if len(refusals) > 0 { // the answer would be of no use
+		return append(refusals, unique(p.found.refusals)...)
+	}
+	return p.access.show(ctx, all, true)
+}

@@ -93,13 +93,13 @@ func (r *runner) remove(ctx context.Context, w *workload, grace *int64) error {
 	return r.watcher.awaitGone(ctx, grace, w.controls)
 }
 
-// prune deletes the project's Services, Ingresses, policies and Secrets that are neither wanted nor needed.
+// prune deletes the Services, Ingresses, policies and Secrets that Up has written, and that are neither wanted nor needed.
 func (r *runner) prune(ctx context.Context, s *state, wanted []*object, staying users) error {
 	var g errgroup.Group
 	for k, o := range s.objects {
 		isWanted := slices.ContainsFunc(wanted, func(other *object) bool { return keyOf(other) == k })
 		// An object with an owner is left to that owner's controller.
-		isSupport := !isWorkload(o) && r.scope.owns(o) && len(o.GetOwnerReferences()) == 0
+		isSupport := !isWorkload(o) && r.scope.owns(o) && wasCreatedByUp(o) && len(o.GetOwnerReferences()) == 0
 		staysWithData := k.kind == secretKind && k.name == filesSecret
 		if isSupport && !isWanted && !staysWithData && !staying.need(o) {
 			g.Go(func() error { return r.delete(ctx, o) })

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
 
@@ -25,7 +24,21 @@ func (p *accessPlan) localAccess(service, what, path string) access {
 		a.text += fmt.Sprintf(", which leads to %q", resolved)
 	}
 	a.harmless = project.Within(resolved, resolve(p.file.Home))
+	if !leadsTo(path, resolved) {
+		a.harmless = false
+		a.text += ", through a link to an unknown place"
+	}
 	return a
+}
+
+// leadsTo reports whether the kernel agrees with resolve. The links in /proc lead elsewhere than their text says.
+func leadsTo(path, resolved string) bool {
+	opened, err := os.Stat(path)
+	if err != nil { // this process cannot read it either
+		return true
+	}
+	named, err := os.Lstat(resolved)
+	return err == nil && os.SameFile(opened, named) && !hasLink(resolved, "")
 }
 
 // resolve follows the symbolic links in the part of a path that exists.
@@ -97,23 +110,11 @@ func (p *accessPlan) imports() []access {
 	var all []access
 	for _, f := range filter.Slice(p.data.fills, func(f fill) bool { return f.path != "" }) {
 		a := p.localAccess("volume "+f.claim.Name, "a copy of", f.path)
-		a.harmless = a.harmless || p.isOwnDockerVolume(f)
+		a.harmless = a.harmless || f.own
 		a.once = true // the path may come from the record, which all who can edit the namespace can write
 		all = append(all, a)
 	}
 	return all
-}
-
-// isOwnDockerVolume reports whether a claim gets the data that Docker has for a project of this name.
-func (p *accessPlan) isOwnDockerVolume(f fill) bool {
-	if f.bind || slices.ContainsFunc(p.record.Mounts, func(m mount) bool { return m.HostPath == f.path }) {
-		return false
-	}
-	return slices.ContainsFunc(p.services.result.Claims, func(c translate.Claim) bool {
-		// A file can name any volume of Docker, also that of another project.
-		ofProject := c.DockerName == "" || strings.HasPrefix(c.DockerName, p.Name+"_")
-		return c.Object.Name == f.claim.Name && ofProject
-	})
 }
 
 // buildAccess returns what the build of an image can reach beyond the project's directory.

@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -52,6 +53,11 @@ func (k key) client(all dynamic.Interface) dynamic.ResourceInterface {
 }
 
 func isWorkload(o *object) bool { return o.GetKind() == deploymentKind || o.GetKind() == jobKind }
+
+func wasCreatedByUp(o *object) bool { return projects.Created(o.GetKind(), o.GetName(), o.GetLabels()) }
+
+// isCopy reports whether an object has taken its labels from one that Up has written. The output of convert is no copy.
+func isCopy(o *object) bool { return o.GetLabels()[projects.CreatedLabel] != "" && !wasCreatedByUp(o) }
 
 // state is what the cluster has in the project's namespace, whoever has created it, and the project's Services in
 // the namespaces of shared networks.

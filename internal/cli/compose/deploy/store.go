@@ -144,7 +144,7 @@ func (p *stateStore) list(ctx context.Context, s *state, k key, selector string)
 
 func (p *stateStore) findWorkloads(s *state) error {
 	for _, o := range s.objects {
-		if !isWorkload(o) || !p.scope.owns(o) {
+		if !isWorkload(o) || !p.scope.owns(o) || isCopy(o) {
 			continue
 		}
 		w, err := parseWorkload(o)

@@ -48,7 +48,21 @@ type Volume struct {
 	Dir string
 	// Running names the running containers that use the volume.
 	Running []string
+	// Project is the Compose project that has created or mounted the volume, if the engine says so.
+	Project string
 }
+
+// IsOf reports whether the volume is known to belong to a project.
+func (v Volume) IsOf(project string) bool {
+	if v.Project != "" {
+		return v.Project == project
+	}
+	// shop_old_db may be of the project shop_old, and a name with a separator may lead anywhere.
+	key, ok := strings.CutPrefix(v.Name, project+"_")
+	return ok && !strings.ContainsAny(key, `_/\`)
+}
+
+const projectLabel = "com.docker.compose.project"
 
 // Inventory has the data that the engine has for a project.
 type Inventory struct {
@@ -80,7 +94,7 @@ func (e Engine) Inventory(ctx context.Context, project string, names []string) (
 			dir := filepath.Join(volumes, name, "_data")
 			_, err := os.Stat(dir)
 			if err == nil {
-				found.Named[name] = Volume{Name: name, Dir: dir}
+				found.Named[name] = Volume{Name: filepath.Clean(name), Dir: dir}
 			} else if !answers && errors.Is(err, fs.ErrPermission) {
 				return found, fmt.Errorf("this user cannot read %s", volumes)
 			}
@@ -97,7 +111,10 @@ type container struct {
 }
 
 func (e Engine) inspect(ctx context.Context, project string, names []string, found Inventory) error {
-	var volumes []struct{ Name, Mountpoint string }
+	var volumes []struct {
+		Name, Mountpoint string
+		Labels           map[string]string
+	}
 	if err := e.decode(ctx, "volume", names, &volumes); err != nil {
 		return err
 	}
@@ -118,12 +135,12 @@ func (e Engine) inspect(ctx context.Context, project string, names []string, fou
 		}
 	}
 	for _, v := range volumes {
-		found.Named[v.Name] = Volume{Name: v.Name, Dir: v.Mountpoint, Running: running[v.Name]}
+		found.Named[v.Name] = Volume{Name: v.Name, Dir: v.Mountpoint, Running: running[v.Name], Project: v.Labels[projectLabel]}
 	}
 	for _, c := range containers {
 		labels := c.Config.Labels
 		service := labels["com.docker.compose.service"]
-		if labels["com.docker.compose.project"] != project || labels["com.docker.compose.oneoff"] == "True" {
+		if labels[projectLabel] != project || labels["com.docker.compose.oneoff"] == "True" {
 			continue
 		}
 		if found.Mounted[service] == nil {
@@ -131,7 +148,7 @@ func (e Engine) inspect(ctx context.Context, project string, names []string, fou
 		}
 		for _, m := range c.Mounts {
 			if m.Type == "volume" {
-				found.Mounted[service][m.Destination] = Volume{Name: m.Name, Dir: m.Source, Running: running[m.Name]}
+				found.Mounted[service][m.Destination] = Volume{Name: m.Name, Dir: m.Source, Running: running[m.Name], Project: project}
 			}
 		}
 	}

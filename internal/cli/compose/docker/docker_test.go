@@ -24,7 +24,7 @@ func engine(t *testing.T, script string) Engine {
 func TestInventory(t *testing.T) {
 	e := engine(t, `case "$*" in
 "volume ls --quiet") echo shop_db; echo other ;;
-"volume inspect -- shop_db") echo '[{"Name": "shop_db", "Mountpoint": "/data/shop_db"}]' ;;
+"volume inspect -- shop_db") echo '[{"Name": "shop_db", "Mountpoint": "/data/shop_db", "Labels": {"com.docker.compose.project": "x"}}]' ;;
 "ps --all --quiet") echo 1; echo 2 ;;
 "container inspect -- 1 2") echo '[
 	{"Name": "/backup", "State": {"Running": true}, "Mounts": [{"Type": "volume", "Name": "shop_db", "Destination": "/in"}]},
@@ -35,8 +35,8 @@ func TestInventory(t *testing.T) {
 esac`)
 	got, err := e.Inventory(t.Context(), "shop", []string{"shop_db", "shop_new"})
 	want := Inventory{
-		Named:   map[string]Volume{"shop_db": {Name: "shop_db", Dir: "/data/shop_db", Running: []string{"backup"}}},
-		Mounted: map[string]map[string]Volume{"cache": {"/data": {Name: "3f9a", Dir: "/data/3f9a"}}},
+		Named:   map[string]Volume{"shop_db": {Name: "shop_db", Dir: "/data/shop_db", Running: []string{"backup"}, Project: "x"}},
+		Mounted: map[string]map[string]Volume{"cache": {"/data": {Name: "3f9a", Dir: "/data/3f9a", Project: "shop"}}},
 	}
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
 		t.Errorf("%v (-want +got):\n%s", err, diff)
