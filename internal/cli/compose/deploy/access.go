@@ -59,6 +59,9 @@ func (p *accessPlan) asks() bool { return p.Ask != nil && !p.options.Yes }
 // allowReading asks about the foreign files that a command sends although it starts nothing: those whose values can be anywhere in
 // the project, even in the name of an image, and those of some workloads.
 func (p *accessPlan) allowReading(ctx context.Context, sent []*workload) error {
+	if p.record.Last.Directory != p.file.WorkingDir { // any file can take the name of a project that has grants
+		p.record.Granted = nil
+	}
 	all := p.settings()
 	for _, w := range sent {
 		all = append(all, filter.Slice(p.filesSent(w), p.needsConsent)...)

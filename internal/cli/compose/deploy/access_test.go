@@ -224,3 +224,16 @@ func TestOnlyRecordsOfComposeNamespacesCount(t *testing.T) {
 		t.Errorf("a named namespace gives the records %v, %v; want one", got, err)
 	}
 }
+
+func TestPullGetsNoGrantsOfAnotherDirectory(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	other := w.write(filepath.Join(t.TempDir(), "base.yaml"), "services: {db: {image: app}}")
+	file := "include: [" + other + "/base.yaml]"
+	w.up(file, UpOptions{})
+	w.decline()
+	w.must(w.project().Pull(t.Context(), w.load(file), PullOptions{}))
+	w.takeLog()
+	w.dir = t.TempDir()
+	w.refused(w.project().Pull(t.Context(), w.load(file), PullOptions{}), "the answer was not yes")
+}

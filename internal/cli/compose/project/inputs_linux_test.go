@@ -68,7 +68,7 @@ func (m *maze) composeFile(level int) string {
 		return service
 	}
 	next := fmt.Sprint(level+1, ".yaml")
-	entry := m.pick("path: ", "PATH: ") + m.pick(m.path(next), "["+m.path(next)+", "+m.path(next)+"]", "[/dev/null, "+m.path(next)+"]") +
+	entry := m.pick("path: ", "PATH: ") + m.pick(m.path(next), "["+m.path("empty.yaml")+", "+m.path(next)+"]") +
 		m.pick("", ", env_file: "+m.path("vars"), ", Env_File: [/dev/null, "+m.path("vars")+"]", ", <<: {env_file: "+m.path("vars")+"}") +
 		m.pick("", ", project_directory: ''", ", project_directory: "+m.path(""), ", project_directory: 1") +
 		m.pick("", ", 1: !reset null")
@@ -81,7 +81,7 @@ func (m *maze) write(t *testing.T) (files []string) {
 	for i, dir := range dirs {
 		other := "../" + dirs[(i+1)%len(dirs)]
 		texts := map[string]string{
-			".env": "DIR=" + other, "vars": "A=b", "env": "A=b", "labels": "a=b",
+			".env": "DIR=" + other, "vars": "A=b", "env": "A=b", "labels": "a=b", "empty.yaml": "",
 			"compose.yaml": m.composeFile(0), "1.yaml": m.composeFile(1), "2.yaml": m.composeFile(2), "3.yaml": m.composeFile(3),
 			"base.yaml": "services: {base: {extends: {service: end, file: " + m.path("end.yaml") + "}}}",
 			"end.yaml":  "services: {end: {env_file: " + m.path("env") + "}}",
