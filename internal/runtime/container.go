@@ -25,6 +25,11 @@ type ContainerConfig struct {
 	// Layers are the directories of the unpacked image layers, topmost first. The runtime adds a
 	// new writable layer on top.
 	Layers []string `json:"layers"`
+	// LayerDir, if set, is a directory of the caller for a writable layer that outlives the container and a power failure. The runtime
+	// creates it if it is missing. Only one running container may use it.
+	LayerDir string `json:"layerDir,omitempty"`
+	// DockerEnv creates the empty file /.dockerenv, by which programs recognize a container.
+	DockerEnv bool `json:"dockerEnv,omitempty"`
 	// ReadOnlyRoot makes the root file system read-only for the program.
 	ReadOnlyRoot bool `json:"readOnlyRoot,omitempty"`
 	// Mounts are added to the default mounts (/proc, /dev, /dev/shm, /sys, …), and replace a
@@ -212,8 +217,9 @@ type Container struct {
 	LogPath string
 	// Cgroup is the path of its cgroup below each hierarchy's mount.
 	Cgroup string
-	// Upper is the writable layer on the host.
-	Upper string
+	// Upper is the writable layer on the host. UpperKept means that it is in ContainerConfig.LayerDir.
+	Upper     string
+	UpperKept bool
 	// UID, GID and Groups are the IDs with which the program runs.
 	UID, GID int
 	Groups   []int

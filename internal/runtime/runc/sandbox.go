@@ -1,6 +1,7 @@
 package runc
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -113,7 +114,8 @@ func (s *sandbox) fromRecord(rec shim.Record) (*container, error) {
 		Container: runtime.Container{
 			ID: rec.ID, SandboxID: s.id, Name: cfg.Name, Attempt: cfg.Attempt, Labels: cfg.Labels,
 			State: runtime.Running, PID: rec.Launched.PID, StartedAt: rec.StartedAt,
-			LogPath: rec.Create.LogPath, Cgroup: rec.Create.Launch.Cgroup, Upper: filepath.Join(rec.Create.Launch.Dir, "upper"),
+			LogPath: rec.Create.LogPath, Cgroup: rec.Create.Launch.Cgroup,
+			Upper: filepath.Join(cmp.Or(cfg.LayerDir, rec.Create.Launch.Dir), "upper"), UpperKept: cfg.LayerDir != "",
 			UID: rec.Launched.UID, GID: rec.Launched.GID, Groups: rec.Launched.Groups, Warnings: rec.Launched.Warnings,
 		},
 	}, nil

@@ -3,6 +3,7 @@
 package libct
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -136,10 +137,10 @@ func mountRoot(dir string, cfg runtime.ContainerConfig, users userNS) (string, e
 		return "", fmt.Errorf("create a mount namespace: %w", err)
 	}
 	rootfs := filepath.Join(dir, "rootfs")
-	upper := filepath.Join(dir, "upper")
-	work := filepath.Join(dir, "work")
+	upper := filepath.Join(cmp.Or(cfg.LayerDir, dir), "upper")
+	work := filepath.Join(cmp.Or(cfg.LayerDir, dir), "work")
 	for _, d := range []string{rootfs, upper, work} {
-		if err := os.Mkdir(d, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
+		if err := os.MkdirAll(d, 0o755); err != nil {
 			return "", err
 		}
 	}
@@ -158,11 +159,30 @@ func mountRoot(dir string, cfg runtime.ContainerConfig, users userNS) (string, e
 	if err := isolate(rootfs, cfg.Mounts); err != nil {
 		return "", err
 	}
-	// The writable layer is not needed after a power failure, so it is mounted without syncing.
-	if err := mountOverlay(rootfs, ",upperdir="+escape(upper)+",workdir="+escape(work)+",volatile", cfg.Layers, users); err != nil {
+	if cfg.DockerEnv {
+		if err := createDockerEnv(upper, users); err != nil {
+			return "", fmt.Errorf("create /.dockerenv: %w", err)
+		}
+	}
+	option := ",volatile" // the writable layer is not needed after a power failure, so it is mounted without syncing
+	if cfg.LayerDir != "" {
+		option = ",index=off" // with an index, the kernel refuses a layer until its last mount is gone, and on an image unpacked anew
+	}
+	if err := mountOverlay(rootfs, ",upperdir="+escape(upper)+",workdir="+escape(work)+option, cfg.Layers, users); err != nil {
 		return "", fmt.Errorf("mount the container's root: %w", err)
 	}
 	return rootfs, nil
+}
+
+// createDockerEnv creates /.dockerenv in a writable layer. It follows no link that an earlier run has left there.
+func createDockerEnv(upper string, users userNS) error {
+	f, err := os.OpenFile(filepath.Join(upper, ".dockerenv"), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o755)
+	if errors.Is(err, os.ErrExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return errors.Join(f.Chown(users.hostID(0), users.hostID(0)), f.Close())
 }
 
 const threadMounts = "/proc/thread-self/ns/mnt"
