@@ -19,7 +19,7 @@ import (
 type Options struct {
 	// Follow continues until the container has ended or ctx ends. Without it, the copy ends where the log ended at its start.
 	Follow bool
-	// Since omits earlier lines.
+	// Since omits earlier lines. If it is set, the log begins with the runs that Archive has kept.
 	Since time.Time
 	// Timestamps prefixes each line with its time, in RFC 3339 format with nanoseconds, and a space.
 	Timestamps bool
@@ -54,7 +54,15 @@ func Logs(ctx context.Context, path string, ended <-chan struct{}, o Options, ou
 		return err
 	}
 	defer func() { closeAll(files) }()
-	parts, err := contents(files)
+	var earlier []*os.File
+	if !o.Since.IsZero() {
+		earlier, err = openEarlier(files[0])
+		if err != nil {
+			return err
+		}
+		defer closeAll(earlier)
+	}
+	parts, err := contents(slices.Concat(earlier, files))
 	if err != nil {
 		return err
 	}
@@ -71,6 +79,7 @@ func Logs(ctx context.Context, path string, ended <-chan struct{}, o Options, ou
 	if err := c.parts(ctx, parts[:len(parts)-1]); err != nil {
 		return c.end(err)
 	}
+	closeAll(earlier)
 	closeAll(files[:len(files)-1])
 	newest := files[len(files)-1]
 	names := make([]string, len(files))
