@@ -42,6 +42,8 @@
 // An alias has the addresses of all services of the namespace that list it. It exists only for the
 // clients that [Config.Searches] accepts, and only where it hides no name of a service.
 //
+// The containers of Compose projects each have an [Embedded] server in front of this one.
+//
 // # Answers
 //
 // Most queries arrive over UDP and ask for the addresses of a service, of one of its hosts, or of a
@@ -76,6 +78,8 @@ type Config struct {
 	// Searches reports whether a client has a namespace in its search list, and so gets the namespace's
 	// aliases and private services. It is called only for their names. If it is nil, no client gets any.
 	Searches func(client netip.Addr, namespace string) bool
+	// Internal reports whether none of a client's questions may leave the node. It may be nil.
+	Internal func(client netip.Addr) bool
 }
 
 // PodNames selects how a-b-c-d.N.pod.Z is answered.

@@ -3,6 +3,7 @@ package dns
 import (
 	"context"
 	"errors"
+	"net"
 	"net/netip"
 	"strings"
 	"sync"
@@ -18,10 +19,11 @@ import (
 const downFor = 10 * time.Second
 
 var (
-	errBusy    = errors.New("too many questions are being forwarded")
-	errNobody  = errors.New("no upstream server responded")
-	errLoop    = errors.New("forwarding loop: an upstream server forwards its queries to this server")
-	errForeign = errors.New("the response does not match the query")
+	errBusy     = errors.New("too many questions are being forwarded")
+	errInternal = errors.New("the client may not ask upstream servers")
+	errNobody   = errors.New("no upstream server responded")
+	errLoop     = errors.New("forwarding loop: an upstream server forwards its queries to this server")
+	errForeign  = errors.New("the response does not match the query")
 )
 
 // forwarder asks upstream resolvers. Identical concurrent questions share one query. This also
@@ -141,6 +143,9 @@ func (f *forwarder) stats() Stats {
 
 // ask returns the upstreams' answer to q, asked with the flags of req. The caller owns the message.
 func (f *forwarder) ask(ctx context.Context, req *dns.Msg, q dns.Question, from netip.Addr) (*dns.Msg, error) {
+	if f.cfg.Internal != nil && f.cfg.Internal(from) {
+		return nil, errInternal
+	}
 	opt := req.IsEdns0()
 	key := question{
 		name: strings.ToLower(q.Name), qtype: q.Qtype,
@@ -305,9 +310,19 @@ func (f *forwarder) exchange(ctx context.Context, u *upstream, key question, q d
 // once sends m and checks that the reply answers it. Every question uses its own socket, and so its
 // own port, which makes answers hard to forge.
 func once(ctx context.Context, network string, u *upstream, m *dns.Msg) (*dns.Msg, error) {
+	conn, err := outbound.Dialer().DialContext(ctx, network, u.addr.String())
+	if err != nil {
+		return nil, err
+	}
+	return exchangeOn(ctx, conn, m)
+}
+
+// exchangeOn is once for a connection, which it closes.
+func exchangeOn(ctx context.Context, conn net.Conn, m *dns.Msg) (*dns.Msg, error) {
+	defer conn.Close()
 	deadline, _ := ctx.Deadline()
-	c := &dns.Client{Net: network, UDPSize: maxUDP, Timeout: time.Until(deadline), Dialer: outbound.Dialer()}
-	got, _, err := c.ExchangeContext(ctx, m, u.addr.String())
+	c := &dns.Client{UDPSize: maxUDP, Timeout: time.Until(deadline)}
+	got, _, err := c.ExchangeWithConnContext(ctx, m, &dns.Conn{Conn: conn, UDPSize: maxUDP})
 	if err != nil {
 		return nil, err
 	}

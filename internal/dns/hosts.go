@@ -56,6 +56,38 @@ func Hosts(c HostsConfig) string {
 	return b.String()
 }
 
+const dockerLocalHosts = `127.0.0.1	localhost
+::1	localhost ip6-localhost ip6-loopback
+fe00::0	ip6-localnet
+ff00::0	ip6-mcastprefix
+ff02::1	ip6-allnodes
+ff02::2	ip6-allrouters
+`
+
+// ContainerHosts returns /etc/hosts in Docker's format. Domain is the container's own domain, or empty.
+func ContainerHosts(c HostsConfig) string {
+	var b strings.Builder
+	if c.HostNetwork {
+		b.WriteString(strings.TrimSuffix(c.NodeFile, "\n") + "\n")
+		c.Addresses = nil
+	} else {
+		b.WriteString(dockerLocalHosts)
+	}
+	for _, a := range c.Aliases {
+		for _, name := range a.Hostnames {
+			fmt.Fprintf(&b, "%s\t%s\n", a.IP, name)
+		}
+	}
+	names := strings.TrimSuffix(c.Hostname+"."+c.Domain, ".")
+	if short, _, qualified := strings.Cut(names, "."); qualified {
+		names += " " + short
+	}
+	for _, a := range c.Addresses {
+		fmt.Fprintf(&b, "%s\t%s\n", a, names)
+	}
+	return b.String()
+}
+
 // names returns the names of the pod's addresses, fully qualified name first.
 func (c HostsConfig) names() []string {
 	if c.Subdomain == "" {

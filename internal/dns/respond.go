@@ -67,12 +67,17 @@ func fit(m, req *dns.Msg, tcp bool) {
 
 // respond returns the answer to req, or nil if req must not be answered.
 func (s *Server) respond(ctx context.Context, req *dns.Msg, from netip.Addr) *dns.Msg {
+	return reply(req, s.forward.available(), func(m *dns.Msg) { s.question(ctx, m, req, from) })
+}
+
+// reply returns the answer to req, or nil if req must not be answered. It calls fill if req is a query with one question.
+func reply(req *dns.Msg, recursive bool, fill func(m *dns.Msg)) *dns.Msg {
 	if req.Response {
 		return nil
 	}
 	m := new(dns.Msg)
 	m.SetReply(req)
-	m.RecursionAvailable = s.forward.available()
+	m.RecursionAvailable = recursive
 	opt := req.IsEdns0()
 	if opt != nil {
 		m.SetEdns0(ednsUDP, opt.Do())
@@ -85,7 +90,7 @@ func (s *Server) respond(ctx context.Context, req *dns.Msg, from netip.Addr) *dn
 	case opt != nil && opt.Version() != 0:
 		m.Rcode = dns.RcodeBadVers
 	default:
-		s.question(ctx, m, req, from)
+		fill(m)
 	}
 	return m
 }
@@ -123,7 +128,12 @@ func (s *Server) question(ctx context.Context, m, req *dns.Msg, from netip.Addr)
 		m.Rcode = dns.RcodeRefused
 		return
 	}
-	got, err := s.forward.ask(ctx, req, q, from)
+	s.forward.answer(ctx, m, req, from)
+}
+
+// answer fills m with the upstreams' answer to the only question of req.
+func (f *forwarder) answer(ctx context.Context, m, req *dns.Msg, from netip.Addr) {
+	got, err := f.ask(ctx, req, req.Question[0], from)
 	if err != nil {
 		m.Rcode = dns.RcodeServerFailure
 		return

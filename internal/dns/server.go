@@ -25,6 +25,13 @@ const (
 	maxTCPConns = 512
 )
 
+// The defaults of Config.
+const (
+	defaultTTL     = 5 * time.Second
+	defaultTimeout = 5 * time.Second
+	defaultAttempt = 2 * time.Second
+)
+
 // Server answers DNS questions.
 type Server struct {
 	cfg     Config
@@ -79,9 +86,9 @@ func (c Config) complete() (Config, error) {
 			*d = v
 		}
 	}
-	set(&c.TTL, 5*time.Second)
-	set(&c.Timeout, 5*time.Second)
-	set(&c.Attempt, 2*time.Second)
+	set(&c.TTL, defaultTTL)
+	set(&c.Timeout, defaultTimeout)
+	set(&c.Attempt, defaultAttempt)
 	if c.Domain == "" {
 		c.Domain = "cluster.local"
 	}
@@ -158,20 +165,32 @@ func (s *Server) Close() error {
 
 // Run serves until ctx ends, then closes the listeners. It must be called only once.
 func (s *Server) Run(ctx context.Context) error {
+	handler := func(tcp bool) dns.HandlerFunc {
+		return func(w dns.ResponseWriter, req *dns.Msg) { s.serve(ctx, w, req, tcp) }
+	}
+	var servers []*dns.Server
+	for _, l := range s.listens {
+		servers = append(servers, transports(s.withFastPath(l.udp), l.tcp, handler)...)
+	}
+	return runAll(ctx, servers)
+}
+
+// transports returns the servers for the two sockets of an address.
+func transports(udp net.PacketConn, tcp net.Listener, handler func(tcp bool) dns.HandlerFunc) []*dns.Server {
+	return []*dns.Server{
+		{PacketConn: udp, Handler: handler(false), UDPSize: maxUDP},
+		{Listener: tcp, Handler: handler(true), IdleTimeout: func() time.Duration { return 10 * time.Second }},
+	}
+}
+
+// runAll serves until ctx ends or a server fails.
+func runAll(ctx context.Context, servers []*dns.Server) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var all sync.WaitGroup
-	failed := make(chan error, 2*len(s.listens))
-	for _, l := range s.listens {
-		handler := func(tcp bool) dns.HandlerFunc {
-			return func(w dns.ResponseWriter, req *dns.Msg) { s.serve(ctx, w, req, tcp) }
-		}
-		for _, srv := range []*dns.Server{
-			{PacketConn: s.withFastPath(l.udp), Handler: handler(false), UDPSize: maxUDP},
-			{Listener: l.tcp, Handler: handler(true), IdleTimeout: func() time.Duration { return 10 * time.Second }},
-		} {
-			all.Go(func() { failed <- runOne(ctx, srv) })
-		}
+	failed := make(chan error, len(servers))
+	for _, srv := range servers {
+		all.Go(func() { failed <- runOne(ctx, srv) })
 	}
 	var err error
 	for range cap(failed) {

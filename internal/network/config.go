@@ -96,6 +96,8 @@ type PodConfig struct {
 	// Addresses are the pod's required addresses. In a family without one, the pod gets the next
 	// free address of the node's range.
 	Addresses []netip.Addr
+	// Reserved has the addresses that count as free only if no other address is.
+	Reserved []netip.Addr
 }
 
 // Pod is an attached pod, as returned by Attach and List.

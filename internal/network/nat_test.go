@@ -256,3 +256,13 @@ func TestPool(t *testing.T) {
 		t.Errorf("after the range changed: %v, %v", a, err)
 	}
 }
+
+func TestReservedAddressesAreTheLastChoice(t *testing.T) {
+	var p pool
+	p.setRange(prefix("10.1.0.0/30"))
+	for _, want := range []string{"10.1.0.2", "10.1.0.1"} {
+		if got, err := p.take(want, netip.Addr{}, addr("10.1.0.1")); got != addr(want) || err != nil {
+			t.Errorf("got %v, %v; want %s", got, err, want)
+		}
+	}
+}

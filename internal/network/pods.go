@@ -96,7 +96,7 @@ func (n *Network) begin(cfg PodConfig) (p Pod, set settings, there bool, err err
 	}
 	if !there {
 		p = Pod{ID: cfg.ID, NetNS: cfg.NetNS, Link: linkName(cfg.ID)}
-		if p.Addresses, err = n.addrs.take(cfg.ID, n.now.ranges, cfg.Addresses); err != nil {
+		if p.Addresses, err = n.addrs.take(cfg.ID, n.now.ranges, cfg.Addresses, cfg.Reserved); err != nil {
 			return p, set, there, err
 		}
 	}

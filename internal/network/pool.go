@@ -2,6 +2,7 @@ package network
 
 import (
 	"net/netip"
+	"slices"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
@@ -26,8 +27,8 @@ func (p *pool) setRange(cidr netip.Prefix) {
 }
 
 // take assigns an address to a pod: want if it is valid, else the pod's current address, else the
-// next free address.
-func (p *pool) take(id string, want netip.Addr) (netip.Addr, error) {
+// next free address. Reserved addresses are the last choice, so that they never keep a pod from starting.
+func (p *pool) take(id string, want netip.Addr, reserved ...netip.Addr) (netip.Addr, error) {
 	if p.byAddr == nil {
 		p.byAddr = make(map[netip.Addr]string)
 		p.byID = make(map[string]netip.Addr)
@@ -45,7 +46,10 @@ func (p *pool) take(id string, want netip.Addr) (netip.Addr, error) {
 	if a, ok := p.byID[id]; ok {
 		return a, nil
 	}
-	a, err := p.next()
+	a, err := p.next(reserved)
+	if err != nil {
+		a, err = p.next(nil)
+	}
 	if err == nil {
 		p.last = a
 		p.give(id, a)
@@ -61,17 +65,17 @@ func (p *pool) give(id string, a netip.Addr) {
 	p.byID[id] = a
 }
 
-func (p *pool) next() (netip.Addr, error) {
+func (p *pool) next(reserved []netip.Addr) (netip.Addr, error) {
 	if !p.cidr.IsValid() {
 		return netip.Addr{}, apierr.Unavailable("this node has no pod range yet")
 	}
 	a := p.last
-	for range len(p.byAddr) + 1 {
+	for range len(p.byAddr) + len(reserved) + 1 {
 		a = a.Next()
 		if !p.cidr.Contains(a.Next()) {
 			a = p.cidr.Addr().Next()
 		}
-		if _, taken := p.byAddr[a]; !taken {
+		if _, taken := p.byAddr[a]; !taken && !slices.Contains(reserved, a) {
 			return a, nil
 		}
 	}
@@ -95,12 +99,12 @@ func (p *pools) of(a netip.Addr) *pool {
 }
 
 // take assigns a pod one address from each range. On error, the pod gets no address.
-func (p *pools) take(id string, ranges []netip.Prefix, want []netip.Addr) (out []netip.Addr, err error) {
+func (p *pools) take(id string, ranges []netip.Prefix, want, reserved []netip.Addr) (out []netip.Addr, err error) {
 	if len(ranges) == 0 {
 		return nil, apierr.Unavailable("this node has no pod range yet")
 	}
 	for _, r := range ranges {
-		a, err := p.of(r.Addr()).take(id, sameFamily(want, r.Addr()))
+		a, err := p.of(r.Addr()).take(id, sameFamily(want, r.Addr()), reserved...)
 		if err != nil {
 			p.free(id)
 			return nil, err
