@@ -77,11 +77,15 @@ func (n *Node) applyLocked(u nodelink.Update) {
 	n.imports.Reached(u.Revision, n.synced)
 	if u.Full {
 		n.endedLogs.NamespacesChanged()
+		n.instances.OwnersChanged()
 	}
 	for key, obj := range u.Changes() {
 		changed[key] = true
 		if key.Resource == "namespaces" {
 			n.endedLogs.NamespacesChanged()
+		}
+		if key.Resource == "namespaces" || key.Resource == "services" {
+			n.instances.OwnersChanged()
 		}
 		if key.Resource == assignment.TrustBundles {
 			changed[anyBundle] = true

@@ -8,7 +8,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	nodev1 "k8s.io/api/node/v1"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/dns"
+	"github.com/wherry-project/wherry/internal/node/instances"
 	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/node/storage"
@@ -21,6 +23,8 @@ import (
 type clusterView struct {
 	*netsync.Syncer
 	node        string
+	addresses   []netip.Addr // the node's
+	instances   *instances.Store
 	cache       *assignmentCache
 	storage     *storage.Storage
 	hostsFile   string               // the machine's
@@ -107,5 +111,14 @@ func (c clusterView) Hosts(pod *corev1.Pod, addresses []netip.Addr) string {
 	for _, a := range pod.Spec.HostAliases {
 		cfg.Aliases = append(cfg.Aliases, dns.HostAlias{IP: a.IP, Hostnames: a.Hostnames})
 	}
-	return dns.Hosts(cfg)
+	if !projects.IsContainer(pod) {
+		return dns.Hosts(cfg)
+	}
+	container := projects.ContainerOf(pod)
+	cfg.Hostname = c.instances.Hostname(pod)
+	cfg.Domain = container.Domain
+	for _, a := range c.addresses {
+		cfg.Aliases = append(cfg.Aliases, dns.HostAlias{IP: a.String(), Hostnames: container.HostGateway})
+	}
+	return dns.ContainerHosts(cfg)
 }

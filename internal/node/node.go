@@ -31,6 +31,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
 	"github.com/wherry-project/wherry/internal/node/eviction"
 	"github.com/wherry-project/wherry/internal/node/imagesync"
+	"github.com/wherry-project/wherry/internal/node/instances"
 	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/node/nodeservice"
@@ -174,6 +175,7 @@ type Node struct {
 	dra          draParts
 	sweeper      *sweeper
 	endedLogs    *endedlogs.Store
+	instances    *instances.Store
 	disk         *diskMonitor
 	status       *statusReporter
 	monitor      *eviction.Monitor // nil without Config.Eviction
@@ -208,6 +210,7 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	group.Go(func() { n.status.run(ctx) })
 	group.Go(func() { n.sweeper.run(ctx) })
 	group.Go(func() { n.endedLogs.Run(ctx) })
+	group.Go(func() { n.instances.Run(ctx) })
 	group.Go(func() { n.tokens.maintain(ctx, n.pods, n.log) })
 	group.Go(func() { n.followImages(ctx) })
 	if n.monitor != nil {
@@ -246,6 +249,9 @@ func (n *Node) recover(ctx context.Context) error {
 	list, err := n.parts.Runtime.List(ctx)
 	if err != nil {
 		return fmt.Errorf("list running sandboxes: %w", err)
+	}
+	if err := n.instances.Load(); err != nil {
+		return err
 	}
 	n.pods.begin(ctx, list)
 	if err := n.Net.Recover(ctx); err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/dra"
+	"github.com/wherry-project/wherry/internal/node/instances"
 	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/runtime"
@@ -75,14 +76,15 @@ const sweepRetry = time.Minute
 
 // sweeper finds what earlier nodeds left of deleted pods: directories, volumes, devices and addresses.
 type sweeper struct {
-	podsDir string
-	volumes Volumes
-	devices *devices.Manager
-	claims  *dra.Claims
-	network netsync.Network
-	remove  func(uids map[string]bool) (unsettled bool) // see podSet.removeRemains
-	due     wake.Signal                                 // sent after the first full update from the control plane
-	log     *slog.Logger
+	podsDir   string
+	volumes   Volumes
+	devices   *devices.Manager
+	claims    *dra.Claims
+	network   netsync.Network
+	instances *instances.Store
+	remove    func(uids map[string]bool) (unsettled bool) // see podSet.removeRemains
+	due       wake.Signal                                 // sent after the first full update from the control plane
+	log       *slog.Logger
 }
 
 func (s *sweeper) run(ctx context.Context) {
@@ -128,7 +130,7 @@ func (s *sweeper) leftovers(ctx context.Context) (map[string]bool, error) {
 	for _, uid := range vols {
 		out[uid] = true
 	}
-	for _, uid := range append(s.devices.Pods(), s.claims.Pods()...) {
+	for _, uid := range slices.Concat(s.devices.Pods(), s.claims.Pods(), s.instances.Holders()) {
 		out[uid] = true
 	}
 	attached, err := s.network.List(ctx)

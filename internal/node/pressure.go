@@ -9,6 +9,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/node/eviction"
+	"github.com/wherry-project/wherry/internal/node/podworker"
 )
 
 // newMonitor returns the monitor of the node's resources, or nil.
@@ -21,6 +22,7 @@ func (n *Node) newMonitor() *eviction.Monitor {
 		Images:    n.parts.Images,
 		Local:     n.parts.Local,
 		EndedLogs: n.endedLogs,
+		Instances: n.instances,
 		Disks:     &n.shared.Disks,
 		Pods:      n.Pods,
 		Evict:     n.evict,
@@ -42,7 +44,7 @@ func (n *Node) evict(pod *corev1.Pod, e eviction.Eviction) <-chan struct{} {
 	if e.Signal != "" && !podstate.Done(pod) {
 		n.metrics.evictions.WithLabelValues(e.Signal).Inc()
 	}
-	w.Evict(e.Message, e.Signal != "")
+	w.Evict(podworker.Eviction{Message: e.Message, Disrupted: e.Signal != "", FreesDisk: e.IsForDisk()})
 	return w.Freed()
 }
 

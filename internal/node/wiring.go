@@ -30,10 +30,12 @@ func New(cfg Config, parts Parts) *Node {
 		cache:         newAssignmentCache(cfg.Name, cfg.Members),
 		statusChanged: wake.New(),
 	}
+	n.instances = n.newInstances()
 	n.imports = imagesync.New(imagesync.Config{
 		Node:      cfg.Name,
 		Store:     parts.Images,
 		Sandboxes: n.sandboxList,
+		Instances: n.instances,
 		Pods:      n.Pods,
 		Changed:   n.statusChanged,
 		Log:       parts.Log,
@@ -78,6 +80,7 @@ func New(cfg Config, parts Parts) *Node {
 		Link:          n.Link,
 		Events:        n.events,
 		Object:        n.cache.object,
+		Instances:     n.instances,
 		Ready:         n.networkReady,
 		StatusChanged: n.statusChanged,
 		Log:           parts.Log,
@@ -120,14 +123,15 @@ func New(cfg Config, parts Parts) *Node {
 		log:     n.log,
 	}
 	n.sweeper = &sweeper{
-		podsDir: n.shared.Dir,
-		volumes: parts.Volumes,
-		devices: parts.Devices,
-		claims:  n.dra.claims,
-		network: parts.Network,
-		remove:  n.pods.removeRemains,
-		due:     wake.New(),
-		log:     n.log,
+		podsDir:   n.shared.Dir,
+		volumes:   parts.Volumes,
+		devices:   parts.Devices,
+		claims:    n.dra.claims,
+		network:   parts.Network,
+		instances: n.instances,
+		remove:    n.pods.removeRemains,
+		due:       wake.New(),
+		log:       n.log,
 	}
 	n.metrics = n.newMetrics(parts.Metrics)
 	n.sampler = n.newSampler()
@@ -141,14 +145,24 @@ func New(cfg Config, parts Parts) *Node {
 // newShared returns what the pods' workers share.
 func (n *Node) newShared() *podworker.Node {
 	workers := podworker.NewMetrics(n.parts.Metrics)
-	cluster := clusterView{Syncer: n.Net, node: n.cfg.Name, cache: n.cache, storage: n.Storage, hostsFile: n.cfg.Hosts, log: n.log}
-	cluster.directories = n.parts.Directories
+	cluster := clusterView{
+		Syncer:      n.Net,
+		node:        n.cfg.Name,
+		addresses:   n.cfg.Addresses,
+		cache:       n.cache,
+		storage:     n.Storage,
+		instances:   n.instances,
+		hostsFile:   n.cfg.Hosts,
+		directories: n.parts.Directories,
+		log:         n.log,
+	}
 	shared := &podworker.Node{
 		Name:            n.cfg.Name,
 		Addresses:       n.cfg.Addresses,
 		Dir:             filepath.Join(n.cfg.DataDir, "pods"),
 		LogDir:          n.cfg.LogDir,
 		EndedLogs:       n.endedLogs,
+		Instances:       n.instances,
 		RunDir:          n.cfg.RunDir,
 		Runtime:         workers.Runtime(n.parts.Runtime),
 		Network:         n.Net,

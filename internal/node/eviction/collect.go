@@ -52,11 +52,11 @@ func (m *Monitor) collect(ctx context.Context, f filesystem, s signal, l level, 
 }
 
 // removeEndedLayers removes the writable layers of the containers that have exited. Nobody can read these files, since a
-// container's next run gets a new layer.
+// container's next run gets a new layer, unless the layer is kept.
 func removeEndedLayers(list []runtime.Sandbox) (failed error) {
 	for _, sb := range list {
 		for _, c := range sb.Containers {
-			if c.State == runtime.Exited {
+			if c.State == runtime.Exited && !c.UpperKept {
 				failed = errors.Join(failed, os.RemoveAll(c.Upper))
 			}
 		}
@@ -141,6 +141,9 @@ func (m *Monitor) collectImages(ctx context.Context, c images.Collection) error 
 		return err
 	}
 	named := map[string]bool{}
+	for id := range m.node.Instances.Images() {
+		named[id] = true
+	}
 	for _, pod := range m.node.Pods() {
 		if podstate.Done(pod) {
 			continue

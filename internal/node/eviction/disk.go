@@ -114,8 +114,10 @@ func (m *Monitor) diskUsage(ctx context.Context, f filesystem, s signal) ([]usag
 			u.containers[container] += n
 			failed = errors.Join(failed, err)
 		}
+		counted := map[string]bool{} // the runs of a container share a kept layer
 		add := func(root, dir, container string) {
-			if f.has(root) {
+			if f.has(root) && !counted[dir] {
+				counted[dir] = true
 				d, err := m.node.Disks.Usage(ctx, dir, 0)
 				count(container, d, err)
 			}
@@ -161,6 +163,10 @@ func (m *Monitor) explain(ctx context.Context, f filesystem, s signal, l level, 
 		}
 	}
 	add(pods, "pods", nil)
+	if dirs := m.node.Instances.IdleDirs(); len(dirs) > 0 && f.has(m.o.Dirs.Containers) {
+		size, err := m.sizeOf(ctx, s, dirs)
+		add(size, "stopped Compose services (`wherry compose ls -a`; `down` removes them)", err)
+	}
 	if f.has(m.o.Dirs.Images) {
 		d, err := m.node.Disks.Usage(ctx, m.o.Dirs.Images, 0)
 		add(s.of(d), "images that are in use or imported (`wherry image list`)", err)
@@ -184,4 +190,13 @@ func (m *Monitor) explain(ctx context.Context, f filesystem, s signal, l level, 
 	}
 	return fmt.Sprintf("the file system of %s has %s free and needs %s. Nothing is left to collect, and no eviction would help. In use: %s",
 		dir, amount(l.available), amount(l.threshold), strings.Join(parts, ", "))
+}
+
+func (m *Monitor) sizeOf(ctx context.Context, s signal, dirs []string) (size int64, failed error) {
+	for _, dir := range dirs {
+		d, err := m.node.Disks.Usage(ctx, dir, 0)
+		size += s.of(d)
+		failed = errors.Join(failed, err)
+	}
+	return size, failed
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
+	"github.com/wherry-project/wherry/internal/node/instances"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
@@ -62,6 +63,11 @@ type Eviction struct {
 	Signal string
 }
 
+// IsForDisk reports whether the node lacks disk space or inodes.
+func (e Eviction) IsForDisk() bool {
+	return signal(e.Signal) == diskAvailable || signal(e.Signal) == inodesFree
+}
+
 // Runtime lists the pods' sandboxes.
 type Runtime interface {
 	List(ctx context.Context) ([]runtime.Sandbox, error)
@@ -75,6 +81,8 @@ type Node struct {
 	Disks   *stats.Disks
 	// EndedLogs has the logs of deleted pods, in Dirs.Logs. It may be nil.
 	EndedLogs *endedlogs.Store
+	// Instances has the writable layers of Compose services. It may be nil.
+	Instances *instances.Store
 	// Pods returns the node's pods with their newest status.
 	Pods func() []*corev1.Pod
 	// Evict makes a pod fail. The channel is closed when the pod's containers and emptyDirs are gone.

@@ -245,3 +245,14 @@ func TestCgroups(t *testing.T) {
 		}
 	}
 }
+
+func TestKeptLayersAreNoGarbage(t *testing.T) {
+	plain, kept := t.TempDir(), t.TempDir()
+	err := removeEndedLayers([]runtime.Sandbox{{Containers: []runtime.Container{
+		{State: runtime.Exited, Upper: plain},
+		{State: runtime.Exited, Upper: kept, UpperKept: true},
+	}}})
+	if got, want := exist(plain, kept), "[false true]"; err != nil || got != want {
+		t.Errorf("the plain and the kept layer exist: %s, %v; want %s", got, err, want)
+	}
+}

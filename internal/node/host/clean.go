@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/network/announce"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
+	"github.com/wherry-project/wherry/internal/node/instances"
 	"github.com/wherry-project/wherry/internal/node/nodeconfig"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/node/storage"
@@ -61,7 +62,7 @@ func Clean(ctx context.Context, c nodeconfig.Config, also Extras, out io.Writer)
 		return fmt.Errorf("clean this machine: %w", err)
 	}
 	fmt.Fprintf(out, "removed %d pods, the pod network, service rules and cgroups\n", pods)
-	if err := endedlogs.Erase(c.LogDir); err != nil {
+	if err := errors.Join(endedlogs.Erase(c.LogDir), instances.EraseLogs(c.LogDir)); err != nil {
 		return fmt.Errorf("remove the logs of deleted pods: %w", err)
 	}
 	if also.Data {

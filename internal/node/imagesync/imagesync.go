@@ -10,7 +10,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
@@ -18,7 +17,9 @@ import (
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/image/imports"
+	"github.com/wherry-project/wherry/internal/node/instances"
 	"github.com/wherry-project/wherry/internal/node/podworker"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
@@ -31,6 +32,8 @@ type Config struct {
 	Node      string
 	Store     *images.Store
 	Sandboxes func(context.Context) ([]runtime.Sandbox, error)
+	// Instances has the images of stopped Compose services. It may be nil.
+	Instances *instances.Store
 	// Pods returns the node's pods with their status.
 	Pods func() []*corev1.Pod
 	// Changed is sent when the images may have changed.
@@ -160,18 +163,18 @@ func (s *Syncer) roomForImports() bool {
 	return err == nil && u.Free >= min(u.Total/5, 50<<30)
 }
 
-// Users returns a function that finds a pod which has not ended and names or runs an image. It returns nil for an
-// unused image.
-func (s *Syncer) Users(ctx context.Context) (func(images.Image) *corev1.Pod, error) {
+// Users returns a function that finds a pod which has not ended and names or runs an image, or else the Service of a
+// Compose service whose files lie on the image. It returns nil for an unused image.
+func (s *Syncer) Users(ctx context.Context) (func(images.Image) *api.Key, error) {
 	sandboxes, err := s.cfg.Sandboxes(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list running containers: %w", err)
 	}
-	return func(img images.Image) *corev1.Pod {
+	return func(img images.Image) *api.Key {
 		pods := s.cfg.Pods()
 		for _, pod := range pods {
 			if !podstate.Done(pod) && slices.ContainsFunc(podstate.Images(pod), img.Called) {
-				return pod
+				return new(assignment.KeyOf(pod))
 			}
 		}
 		for _, sb := range sandboxes {
@@ -180,10 +183,13 @@ func (s *Syncer) Users(ctx context.Context) (func(images.Image) *corev1.Pod, err
 			}
 			i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return string(p.UID) == sb.ID })
 			if i < 0 { // the pod is being torn down, or the assignment has not arrived
-				return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "uid", Name: sb.ID}}
+				return &api.Key{Resource: "pods", Namespace: "uid", Name: sb.ID}
 			} else if !podstate.Done(pods[i]) {
-				return pods[i]
+				return new(assignment.KeyOf(pods[i]))
 			}
+		}
+		if service, ok := s.cfg.Instances.Images()[img.ID]; ok {
+			return &service
 		}
 		return nil
 	}, nil

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/dns"
+	"github.com/wherry-project/wherry/internal/network"
 )
 
 // startDNS starts the node's DNS server once its address is known. If the server runs, startDNS updates its upstreams.
@@ -25,7 +26,13 @@ func (s *Syncer) startDNS(ctx context.Context) {
 	if listen == nil {
 		return
 	}
-	server, err := dns.Open(dns.Config{Domain: s.cluster.Domain, Listen: listen, Metrics: s.queries, Searches: s.searches})
+	server, err := dns.Open(dns.Config{
+		Domain:   s.cluster.Domain,
+		Listen:   listen,
+		Metrics:  s.queries,
+		Searches: s.searches,
+		Internal: s.resolvers.isInternal,
+	})
 	if err != nil {
 		s.cfg.Log.Error("start DNS server failed", "err", err)
 		s.netChanged.Retry()
@@ -37,6 +44,7 @@ func (s *Syncer) startDNS(ctx context.Context) {
 	server.SetDomains(s.view.DNSForward())
 	server.SetRecords(s.view.Records())
 	s.dns = server
+	s.resolvers.node.Store(server)
 	s.group.Go(func() {
 		if err := server.Run(ctx); err != nil {
 			s.cfg.Log.Error("DNS server stopped", "err", err)
@@ -61,6 +69,12 @@ func (s *Syncer) searches(client netip.Addr, namespace string) bool {
 		all = s.searched.Load()
 	}
 	return slices.Contains((*all)[client], namespace)
+}
+
+// outdateNamesLocked drops what the DNS servers have derived from the view and the attached pods.
+func (s *Syncer) outdateNamesLocked() {
+	s.searched.Store(nil)
+	s.networks.Store(nil)
 }
 
 // dnsAddressesLocked returns the address of the cluster's DNS server, or nil until it is known.
@@ -113,6 +127,10 @@ func (s *Syncer) ResolvConf(pod *corev1.Pod) (string, []string) {
 		for _, o := range c.Options {
 			cfg.Options = append(cfg.Options, dns.Option{Name: o.Name, Value: o.Value})
 		}
+	}
+	if hasResolver(pod) {
+		conf, warnings := dns.ForContainer(network.ResolverAddress(), cfg, s.nodeResolvConf())
+		return conf.String(), warnings
 	}
 	conf, warnings := dns.ForPod(cfg, s.nodeResolvConf())
 	return conf.String(), warnings

@@ -23,6 +23,7 @@ import (
 	"github.com/wherry-project/wherry/internal/network/announce"
 	"github.com/wherry-project/wherry/internal/network/netpolicy"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
+	"github.com/wherry-project/wherry/internal/node/instances"
 	"github.com/wherry-project/wherry/internal/node/netview"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 )
@@ -90,6 +91,8 @@ type Config struct {
 	Replicas ReplicaLink
 	Link     Link
 	Events   Events
+	// Instances names the containers of Compose services. It may be nil.
+	Instances *instances.Store
 	// Object returns an object of the assignment, or nil.
 	Object func(api.Key) api.Object
 	// Ready is called once, when pods can be attached.
@@ -106,11 +109,12 @@ const repairEvery = 30 * time.Second
 
 // Syncer maintains the network of one node. Its methods may be called concurrently, and before Run.
 type Syncer struct {
-	cfg      Config
-	progress progress
-	metrics  metrics
-	queries  *dns.Metrics
-	replicas replicas
+	cfg       Config
+	progress  progress
+	metrics   metrics
+	queries   *dns.Metrics
+	replicas  replicas
+	resolvers *resolvers
 
 	// applying is held while network policies are applied. It is acquired before mu.
 	applying   sync.Mutex
@@ -130,6 +134,8 @@ type Syncer struct {
 	dns       *dns.Server             // nil while it is not running
 	// searched is the result of view.Searches, or nil while it is outdated. It is read without mu.
 	searched atomic.Pointer[map[netip.Addr][]string]
+	// networks is the same for view.ComposeNetworks.
+	networks atomic.Pointer[map[string][]*dns.Network]
 
 	netChanged, proxyChanged, policiesChanged, podsEnded wake.Signal
 	group                                                sync.WaitGroup
@@ -137,11 +143,13 @@ type Syncer struct {
 
 // New returns a Syncer without an assignment.
 func New(cfg Config) *Syncer {
-	return &Syncer{
+	s := &Syncer{
 		cfg: cfg, view: netview.New(cfg.Node), members: cfg.Members, addresses: map[string][]netip.Addr{}, served: balancers{},
 		metrics: newMetrics(cfg.Metrics), queries: dns.NewMetrics(cfg.Metrics),
 		netChanged: wake.New(), proxyChanged: wake.New(), policiesChanged: wake.New(), podsEnded: wake.New(),
 	}
+	s.resolvers = &resolvers{networks: s.composeNetworks, log: cfg.Log, pods: map[string]*resolver{}}
+	return s
 }
 
 // Recover takes over the pods that an earlier noded attached. Call it before Run and Attach.
@@ -152,6 +160,7 @@ func (s *Syncer) Recover(ctx context.Context) error {
 	}
 	for _, p := range attached {
 		s.addresses[p.ID] = p.Addresses
+		s.resolvers.add(p)
 	}
 	return nil
 }
@@ -165,6 +174,7 @@ func (s *Syncer) Run(ctx context.Context) {
 	s.group.Go(func() { s.watchRules(ctx, "service rules", s.cfg.Proxy.Watch, s.proxyChanged) })
 	s.group.Go(func() { s.watchRules(ctx, "network policies", s.cfg.Policies.Watch, s.policiesChanged) })
 	s.group.Wait()
+	s.resolvers.removeAll()
 }
 
 // watchRules runs watch until ctx ends, and sends changed whenever the rules in the kernel have to be checked.
@@ -187,7 +197,7 @@ func (s *Syncer) SetCluster(c nodelink.Cluster) {
 	defer s.mu.Unlock()
 	s.cluster = c
 	s.joined = true
-	s.searched.Store(nil)
+	s.outdateNamesLocked()
 	s.netChanged.Send()
 	s.proxyChanged.Send()
 }
@@ -215,7 +225,7 @@ func (s *Syncer) Apply(u nodelink.Update, local func(*corev1.Pod) *corev1.Pod) b
 	defer s.mu.Unlock()
 	var c netview.Change
 	s.revision = u.Revision
-	s.searched.Store(nil)
+	s.outdateNamesLocked()
 	if u.Full {
 		s.view.Reset()
 		c = netview.Change{Network: true, Proxy: true, Records: true, Policies: true}

@@ -37,6 +37,11 @@ func (s *Syncer) syncNetwork(ctx context.Context) {
 			s.netChanged.Retry()
 			continue
 		}
+		// The pods of an earlier noded need their servers again. That also tells the node's server which pods are internal.
+		if err := s.startResolvers(ctx, func(string) bool { return true }); err != nil {
+			s.cfg.Log.Error("start DNS servers of containers failed", "err", err)
+			s.netChanged.Retry()
+		}
 		s.startDNS(ctx)
 		if !ready {
 			ready = true

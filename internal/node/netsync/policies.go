@@ -29,8 +29,12 @@ func (s *Syncer) Attach(ctx context.Context, cfg network.PodConfig) (network.Pod
 		return slices.ContainsFunc(list, func(a netip.Addr) bool { return slices.Contains(p.Addresses, a) })
 	})
 	s.addresses[p.ID] = p.Addresses
-	s.searched.Store(nil)
+	s.outdateNamesLocked()
 	s.mu.Unlock()
+	s.resolvers.add(p)
+	if err := s.startResolvers(ctx, func(uid string) bool { return uid == p.ID }); err != nil {
+		return p, err
+	}
 	err = s.applyPolicies(ctx)
 	if err != nil || len(s.cfg.Policies.Closed()) > 0 {
 		s.policiesChanged.Send() // to retry and report
@@ -55,12 +59,13 @@ func (s *Syncer) Detach(ctx context.Context, id string) error {
 	if err := s.cfg.Proxy.ForgetClients(ctx, addresses); err != nil {
 		s.cfg.Log.Warn("delete session affinities of a pod failed", "pod", id, "err", err)
 	}
+	s.resolvers.remove(id)
 	if err := s.cfg.Network.Detach(ctx, id); err != nil {
 		return err
 	}
 	s.mu.Lock()
 	delete(s.addresses, id)
-	s.searched.Store(nil)
+	s.outdateNamesLocked()
 	s.mu.Unlock()
 	s.policiesChanged.Send()
 	return nil

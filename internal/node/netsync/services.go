@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/network/announce"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
@@ -106,6 +107,12 @@ func (s *Syncer) forgetPods(ctx context.Context) {
 	for wake.Wait(ctx, s.podsEnded, nil) {
 		s.mu.Lock()
 		ended := s.view.Ended()
+		// The pod of a Compose service gets its predecessor's address at once. Attach has deleted the old connections.
+		for pod := range s.view.Pods() {
+			if pod.DeletionTimestamp == nil {
+				ended = slices.DeleteFunc(ended, func(a netip.Addr) bool { return slices.Contains(s.addresses[string(pod.UID)], a) })
+			}
+		}
 		pods := prefixes(s.cluster.PodCIDR)
 		s.mu.Unlock()
 		// Skip hostNetwork pods: their address is the node's.
@@ -147,6 +154,9 @@ func (s *Syncer) ServiceReady(namespace, name string) bool {
 
 // ServiceEnv returns the environment variables for the Services that are visible to a pod.
 func (s *Syncer) ServiceEnv(pod *corev1.Pod) []corev1.EnvVar {
+	if projects.IsContainer(pod) { // programs such as Tailscale take KUBERNETES_SERVICE_HOST to mean that they can use the API
+		return nil
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.view.ServiceEnv(pod.Namespace, pod.Spec.EnableServiceLinks == nil || *pod.Spec.EnableServiceLinks)

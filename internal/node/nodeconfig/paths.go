@@ -39,7 +39,7 @@ func (c *Config) ReplicasDir() string { return filepath.Join(c.RunDir, ReplicaSe
 // PodFiles returns the names in the data directory that belong to pods. Names that neither PodFiles, IdentityFiles nor ImageFiles
 // returns, above all the volumes of claims, are never removed with them.
 func PodFiles() []string {
-	return []string{"pods", "volumes", "runtime", "devices.json", node.ClaimsFile, disk.ReserveDir}
+	return []string{"pods", "volumes", "runtime", node.InstancesDir, "devices.json", node.ClaimsFile, disk.ReserveDir}
 }
 
 // IdentityFiles returns the names in the data directory that tie the node to its cluster. The membership is last, so that an

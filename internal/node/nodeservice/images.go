@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -119,10 +120,12 @@ func (s Images) RemoveImage(ctx context.Context, r *internalv1.NodeRemoveImageRe
 	if err != nil {
 		return nil, s.failed(err)
 	}
-	if pod := user(img); pod != nil {
+	if by := user(img); by != nil {
+		name := by.Namespace + "/" + by.Name
 		return nil, apierr.FailedPrecondition(fmt.Errorf(
-			"image %q cannot be removed: it is used by pod %s/%s on node %s", r.GetReference(), pod.Namespace, pod.Name, s.Node),
-			apierr.Violation{Type: "IMAGE_IN_USE", Subject: "pods/" + pod.Namespace + "/" + pod.Name})
+			"image %q cannot be removed: it is used by %s %s on node %s",
+			r.GetReference(), strings.TrimSuffix(by.Resource, "s"), name, s.Node),
+			apierr.Violation{Type: "IMAGE_IN_USE", Subject: by.Resource + "/" + name})
 	}
 	if !r.GetValidateOnly() {
 		err = apierr.IgnoreNotFound(s.Store.Remove(ctx, ref)) // the Syncer may have been faster

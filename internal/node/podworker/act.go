@@ -34,6 +34,8 @@ func (w *Worker) act(ctx context.Context, s step) error {
 		p.fail(p.state.refused, corev1.EventTypeWarning)
 	case expire:
 		p.fail(&problem{reason: "DeadlineExceeded", message: deadlineMessage}, corev1.EventTypeNormal)
+	case inherit:
+		return w.instance.acquire(p)
 	case allocate:
 		return w.devices.allocate(stepCtx, p)
 	case setVolume:
@@ -97,8 +99,12 @@ func (w *Worker) tearDown(ctx context.Context) error {
 	}
 	p.state.tearing = true
 	pod := p.pod
+	freesDisk := p.state.failed != nil && p.state.failed.freesDisk
 	w.tasks.background(ctx, func(ctx context.Context) func() {
 		err := w.removeResources(ctx, pod)
+		if err == nil {
+			err = w.instance.release(pod, freesDisk)
+		}
 		return func() { w.afterTearDown(err) }
 	})
 	return nil

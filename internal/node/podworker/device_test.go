@@ -95,7 +95,7 @@ func TestEvictedPodWithPreparedClaimsStaysEvicted(t *testing.T) {
 			p := podOf(policy, dongles(con("a", "deaf")))
 			w := b.run(p)
 			b.is(p, "Running Ready | a Running ready")
-			w.Evict("The node was low. ", true)
+			w.Evict(Eviction{Message: "The node was low. ", Disrupted: true})
 			time.Sleep(time.Hour)
 
 			b.reboot(b.stored(p))

@@ -25,7 +25,7 @@ func TestLogsOutliveTheirPod(t *testing.T) {
 			w.Want(nil)
 		}, "Deleted a: 0 (Completed)"},
 		{"evicted", func(_ *bed, _ *corev1.Pod, w *Worker) {
-			w.Evict("no space", true)
+			w.Evict(Eviction{Message: "no space", Disrupted: true})
 			<-w.Freed()
 			w.Want(nil)
 		}, "Evicted a: 0 (Completed)"},

@@ -1,11 +1,13 @@
 package podworker
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/dns"
 )
 
@@ -28,7 +30,10 @@ func Hostname(pod *corev1.Pod) string {
 // hostname returns the hostname that the kernel reports in the pod.
 func (b configBuilder) hostname(pod *corev1.Pod) (string, error) {
 	if pod.Spec.HostNetwork {
-		return b.nodeName, nil
+		return cmp.Or(projects.ContainerOf(pod).Hostname, b.nodeName), nil
+	}
+	if projects.IsContainer(pod) {
+		return b.instances.Hostname(pod), nil
 	}
 	host := Hostname(pod)
 	if full := pod.Spec.SetHostnameAsFQDN; full == nil || !*full || pod.Spec.Subdomain == "" {

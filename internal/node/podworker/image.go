@@ -16,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/base/writable"
+	"github.com/wherry-project/wherry/internal/node/instances"
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
@@ -31,12 +32,13 @@ const (
 
 // puller finds the images of a pod's containers and image volumes.
 type puller struct {
-	images  Images
-	cluster Cluster
-	tasks   *tasks
-	recheck func() // makes the worker call lookForImages; safe for any goroutine
-	metrics *Metrics
-	log     *slog.Logger
+	images    Images
+	cluster   Cluster
+	tasks     *tasks
+	instances *instances.Store // may be nil
+	recheck   func()           // makes the worker call lookForImages; safe for any goroutine
+	metrics   *Metrics
+	log       *slog.Logger
 
 	attempts map[string]*pullAttempt // by container
 }
@@ -56,6 +58,13 @@ type pullAttempt struct {
 func (l *puller) findImage(ctx context.Context, p *podRecord, c *container) {
 	spec := p.spec(c.name)
 	ref := spec.Image
+	// A kept writable layer belongs on the image that it was made on, even if the tag has moved.
+	if own, _ := l.instances.Of(p.pod); own.Images[ref] != "" {
+		if img, ok := l.images.Lookup(own.Images[ref]); ok {
+			l.useImage(p, c, img, fmt.Sprintf("Container image %q already present on machine", ref))
+			return
+		}
+	}
 	auths, problems := pullSecrets(l.cluster, p.pod)
 	attempt := &pullAttempt{logins: loginVersions(l.cluster, p.pod)}
 	img, present := l.images.Lookup(ref)

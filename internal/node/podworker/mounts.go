@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
@@ -18,7 +19,7 @@ func (b configBuilder) mount(
 	ctx context.Context, p *podRecord, spec *corev1.Container, env *environment, cfg *runtime.ContainerConfig,
 ) error {
 	cfg.Mounts = append(cfg.Mounts, b.files.etcMounts(spec)...)
-	if spec.TerminationMessagePath != "" {
+	if spec.TerminationMessagePath != "" && !projects.IsContainer(p.pod) {
 		message, err := b.files.terminationMounts(spec, cfg.ID)
 		if err != nil {
 			return err

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
@@ -20,6 +21,7 @@ const (
 	ask          kind = "ask"           // list what the runtime has
 	refuse       kind = "refuse"        // reject a pod that the node does not support
 	expire       kind = "expire"        // the pod's active deadline has passed
+	inherit      kind = "inherit"       // take over from the former pod of a Compose service
 	allocate     kind = "devices"       // assign the devices
 	setVolume    kind = "volumes"       // create the volumes
 	attach       kind = "attach"        // attach the pod to the network
@@ -49,6 +51,8 @@ const (
 	lastBackOff  = 5 * time.Minute
 	// goodRun is the length of a run after which the back-off starts over.
 	goodRun = 10 * time.Minute
+	// goodTask replaces goodRun for a Compose service that exits with 0, as one that works, sleeps and exits does. The value is Docker's.
+	goodTask = 10 * time.Second
 	// lostRun replaces goodRun for a run that was lost with its sandbox, mostly in a power failure.
 	// A shorter run may itself have caused the loss.
 	lostRun  = time.Second
@@ -118,6 +122,8 @@ func live(pod *corev1.Pod, s *state, now time.Time) step {
 	switch {
 	case s.restartingAll:
 		return stopAll(pod, s)
+	case s.inherits:
+		return step{kind: inherit}
 	case !s.devicesDone:
 		return step{kind: allocate}
 	case !s.volumesDone:
@@ -441,6 +447,15 @@ func podGrace(pod *corev1.Pod, s *state) time.Duration {
 		seconds = *g
 	}
 	return time.Duration(max(seconds, 1)) * time.Second
+}
+
+// restartDelay returns the delay before a container's start after n consecutive failures. A Compose service waits from two seconds to
+// Docker's maximum of a minute, because many files rely on restarts to wait for a database.
+func restartDelay(pod *corev1.Pod, n int, limit time.Duration) time.Duration {
+	if projects.IsContainer(pod) {
+		return min(backOff(n)/5, limit)
+	}
+	return min(backOff(n), limit)
 }
 
 // backOff returns the delay before the start after n consecutive failures: 0 for n = 0, then

@@ -20,6 +20,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
+	"github.com/wherry-project/wherry/internal/node/instances"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
@@ -70,6 +71,8 @@ type Node struct {
 	Dir, LogDir string
 	// EndedLogs takes the logs of deleted pods. If it is nil, the logs are removed.
 	EndedLogs *endedlogs.Store
+	// Instances has what the pods of Compose services inherit. It may be nil.
+	Instances *instances.Store
 	// RunDir, in memory, has the last status of pods for which Dir had no room. It may be empty.
 	RunDir  string
 	Runtime runtime.Runtime

@@ -1,18 +1,23 @@
 package podworker
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net/netip"
+	"path/filepath"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/netns"
 	"github.com/wherry-project/wherry/internal/network"
+	"github.com/wherry-project/wherry/internal/node/instances"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
@@ -25,6 +30,7 @@ type podSandbox struct {
 	cluster       Cluster
 	nodeAddresses []netip.Addr
 	ranges        *ranges
+	instances     *instances.Store // may be nil
 	// noUserNamespaces is why pods cannot have user namespaces on this node, or nil.
 	noUserNamespaces error
 	files            podFiles
@@ -58,7 +64,9 @@ func (s podSandbox) acquireIDs(p *podRecord) error {
 		err = s.files.mkdir(s.files.dir)
 	}
 	if err == nil {
-		p.state.firstID, err = s.ranges.acquire(s.files.root, p.uid())
+		own, _ := s.instances.Of(p.pod)
+		_, reserved := s.instances.Reserved()
+		p.state.firstID, err = s.ranges.acquire(s.files.root, p.uid(), own.FirstID, reserved)
 	}
 	if err != nil {
 		//nolint:staticcheck // the event's text
@@ -68,6 +76,9 @@ func (s podSandbox) acquireIDs(p *podRecord) error {
 }
 
 func (s podSandbox) attach(ctx context.Context, p *podRecord) error {
+	if err := s.followNode(p); err != nil {
+		p.event(corev1.EventTypeWarning, "FailedToUpdateHosts", err.Error())
+	}
 	if p.pod.Spec.HostNetwork {
 		p.state.attached = true
 		p.state.addresses = s.nodeAddresses
@@ -79,6 +90,10 @@ func (s podSandbox) attach(ctx context.Context, p *podRecord) error {
 	}
 	defer release()
 	cfg := network.PodConfig{ID: p.uid(), Addresses: p.state.former}
+	cfg.Reserved, _ = s.instances.Reserved()
+	if own, _ := s.instances.Of(p.pod); len(cfg.Addresses) == 0 {
+		cfg.Addresses = own.Addresses
+	}
 	if p.state.firstID != 0 {
 		cfg.Owner = netns.IDs{First: p.state.firstID, Count: runtime.IDs}
 	}
@@ -92,6 +107,9 @@ func (s podSandbox) attach(ctx context.Context, p *podRecord) error {
 		p.state.problem = worse(nil, noSandbox, err.Error(), 200*time.Millisecond, time.Second)
 		return nil
 	}
+	if err == nil {
+		err = s.instances.Attached(p.pod, attached.Addresses, p.state.firstID)
+	}
 	if err != nil {
 		//nolint:staticcheck // the event's text
 		return p.setUp(noSandbox, fmt.Errorf("Failed to create pod sandbox: attach the pod to the network: %w", err))
@@ -101,6 +119,20 @@ func (s podSandbox) attach(ctx context.Context, p *podRecord) error {
 	p.state.netns = attached.NetNS
 	p.state.problem = nil
 	return nil
+}
+
+// followNode updates the names for host-gateway in a running pod, because noded may have started with another address.
+func (s podSandbox) followNode(p *podRecord) error {
+	if !p.state.sandbox || len(projects.ContainerOf(p.pod).HostGateway) == 0 {
+		return nil
+	}
+	const maxHosts = 1 << 20
+	present := readPart(filepath.Join(s.files.dir, "etc", "hosts"), maxHosts, false)
+	lacks := func(a netip.Addr) bool { return !bytes.Contains(present, []byte("\n"+a.String()+"\t")) }
+	if !slices.ContainsFunc(s.nodeAddresses, lacks) {
+		return nil // the lines that the container has added stay
+	}
+	return s.files.writeEtc(map[string]string{"hosts": s.cluster.Hosts(p.pod, p.state.former)})
 }
 
 func (s podSandbox) start(ctx context.Context, p *podRecord) error {

@@ -81,7 +81,7 @@ func (g diskGuard) run(ctx context.Context, limits func() []sizeLimit, evict fun
 		case list := <-current:
 			for _, limit := range list {
 				if g.usage(ctx, limit.dirs) > limit.bytes {
-					g.tasks.send(ctx, func() { evict(&problem{reason: evicted, message: limit.message}) })
+					g.tasks.send(ctx, func() { evict(&problem{reason: evicted, message: limit.message, freesDisk: true}) })
 					return
 				}
 			}

@@ -69,7 +69,7 @@ func TestEvict(t *testing.T) {
 			w := b.run(p)
 			b.is(p, "Running Ready | a Running ready")
 			began := time.Now()
-			w.Evict("The node was low. ", disrupted)
+			w.Evict(Eviction{Message: "The node was low. ", Disrupted: disrupted})
 			<-w.Freed()
 			b.is(p, "Failed(Evicted) | a Error/137")
 			c := podstate.Condition(b.stored(p), corev1.DisruptionTarget)

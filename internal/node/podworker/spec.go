@@ -17,7 +17,9 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/node/instances"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
@@ -36,8 +38,9 @@ type configBuilder struct {
 	nodeName      string
 	nodeAddresses []netip.Addr
 	cluster       Cluster
-	cgroups       Cgroups  // nil on a node that measures nothing
-	appArmor      AppArmor // nil if the node cannot apply profiles
+	cgroups       Cgroups          // nil on a node that measures nothing
+	appArmor      AppArmor         // nil if the node cannot apply profiles
+	instances     *instances.Store // may be nil
 	files         podFiles
 	volumes       *podVolumes
 	devices       podDevices
@@ -49,6 +52,7 @@ func (b configBuilder) sandbox(p *podRecord) (runtime.SandboxConfig, error) {
 	cfg := runtime.SandboxConfig{
 		ID:        p.uid(),
 		Name:      p.pod.Namespace + "/" + p.pod.Name,
+		Hostname:  projects.ContainerOf(p.pod).Hostname, // also on the host's network
 		NetNS:     p.state.netns,
 		FirstID:   p.state.firstID,
 		HostIPC:   spec.HostIPC,

@@ -12,22 +12,24 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
 // starter starts the runs of a pod's containers, and records how they ended.
 type starter struct {
-	runtime runtime.Runtime
-	images  Images
-	slots   *Slots
-	files   podFiles
-	volumes *podVolumes
-	configs configBuilder
-	filler  filler
-	hooks   hookRunner
-	report  func(*podRecord) // reports the status at once
-	log     *slog.Logger
+	runtime  runtime.Runtime
+	images   Images
+	slots    *Slots
+	files    podFiles
+	volumes  *podVolumes
+	configs  configBuilder
+	filler   filler
+	hooks    hookRunner
+	instance podInstance
+	report   func(*podRecord) // reports the status at once
+	log      *slog.Logger
 
 	oomKills atomic.Uint64 // see Measured
 }
@@ -55,6 +57,9 @@ func (s *starter) start(ctx context.Context, p *podRecord, c *container) error {
 	cfg, err := s.configs.container(stepCtx, p, spec, c)
 	if err == nil {
 		err = joinTarget(p, spec, &cfg)
+	}
+	if err == nil {
+		err = s.instance.prepare(p, spec, c, &cfg)
 	}
 	if err != nil {
 		p.cannot(c, "CreateContainerConfigError", err)
@@ -233,10 +238,11 @@ func (s *starter) scheduleRestart(p *podRecord, c *container) {
 	}
 	length := r.FinishedAt.Sub(r.StartedAt)
 	lostAfterAWhile := r.State == runtime.Lost && length > lostRun
-	if length >= goodRun || lostAfterAWhile {
+	finishedTask := projects.IsContainer(p.pod) && r.ExitCode == 0 && length >= goodTask
+	if length >= goodRun || lostAfterAWhile || finishedTask {
 		c.fails = 0
 	}
-	delay := min(backOff(c.fails), p.state.maxBackOff)
+	delay := restartDelay(p.pod, c.fails, p.state.maxBackOff)
 	c.retryAt = r.FinishedAt.Add(delay)
 	c.fails = min(c.fails+1, maxFails)
 	if ruleAction(p.spec(c.name), r.ExitCode) == corev1.ContainerRestartRuleActionRestartAllContainers &&

@@ -22,6 +22,8 @@ import (
 type state struct {
 	orphan bool // the pod was deleted from the API
 	unsure bool // the sandbox may be lost: the runtime must be queried
+	// inherits means that the pod is of a Compose project, and has not acquired its instance yet.
+	inherits bool
 	// attached means that this noded has attached the pod; only then does it have addresses.
 	attached  bool
 	addresses []netip.Addr
@@ -89,6 +91,7 @@ type problem struct {
 	reported        bool // the status has reported that it is retried later
 	announced       bool // an Event has reported it
 	disrupted       bool // the pod fails through no fault of its own
+	freesDisk       bool // see Eviction
 }
 
 // container is one container of the pod.
@@ -243,7 +246,7 @@ func newState(
 		}
 	}
 	for _, c := range s.containers {
-		c.resume(maxBackOff)
+		c.resume(pod, maxBackOff)
 	}
 	if hasCondition(known, corev1.PodResizeInProgress, corev1.ConditionTrue) {
 		s.resize = &resizing{from: podTotals(pod)}
@@ -371,7 +374,7 @@ func (s *state) adopt(rc runtime.Container) {
 }
 
 // resume restores a container's position in its back-off.
-func (c *container) resume(maxBackOff time.Duration) {
+func (c *container) resume(pod *corev1.Pod, maxBackOff time.Duration) {
 	endUnhandled := c.current != nil && c.current.reason == ""
 	if endUnhandled || c.current.running() {
 		c.fails = min(c.starts-1, maxFails)
@@ -382,7 +385,7 @@ func (c *container) resume(maxBackOff time.Duration) {
 	}
 	if c.current != nil && c.current.reason != nodeShutdown {
 		c.fails = min(c.starts, maxFails)
-		c.retryAt = c.current.FinishedAt.Add(min(backOff(c.fails-1), maxBackOff))
+		c.retryAt = c.current.FinishedAt.Add(restartDelay(pod, c.fails-1, maxBackOff))
 	}
 }
 

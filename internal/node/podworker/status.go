@@ -172,7 +172,7 @@ func pause(
 			Reason: "CrashLoopBackOff",
 			Message: fmt.Sprintf(
 				"back-off %s restarting failed container=%s pod=%s_%s(%s)",
-				min(backOff(c.fails-1), s.maxBackOff), c.name, pod.Name, pod.Namespace, pod.UID),
+				restartDelay(pod, c.fails-1, s.maxBackOff), c.name, pod.Name, pod.Namespace, pod.UID),
 		}
 	}
 	if w := waiting(c, pod); c.config != nil || c.nextPull().pullFail != nil || c.current.restartDue {

@@ -6,6 +6,7 @@ import (
 	"hash/fnv"
 	"io/fs"
 	"os"
+	"slices"
 	"strconv"
 	"sync"
 
@@ -31,8 +32,9 @@ type ranges struct {
 	owners map[uint32]string // the pods' UIDs, by first ID
 }
 
-// acquire returns the first ID of a pod's range, the same until release.
-func (r *ranges) acquire(dir, pod string) (uint32, error) {
+// acquire returns the first ID of a pod's range, the same until release. inherited, unless it is 0, is the range of the
+// files that the pod inherits, and reserved has the ranges of all such files.
+func (r *ranges) acquire(dir, pod string, inherited uint32, reserved []uint32) (uint32, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := r.loadLocked(dir); err != nil {
@@ -47,13 +49,18 @@ func (r *ranges) acquire(dir, pod string) (uint32, error) {
 	// another node.
 	h := fnv.New32a()
 	h.Write([]byte(pod))
+	begin := h.Sum32() % idRanges
+	if inherited != 0 {
+		begin = (inherited - lowestID) / runtime.IDs
+	}
 	for i := range uint32(idRanges) {
-		first := lowestID + (h.Sum32()%idRanges+i)%idRanges*runtime.IDs
-		if r.owners[first] != "" {
+		first := lowestID + (begin+i)%idRanges*runtime.IDs
+		reservedForOther := first != inherited && slices.Contains(reserved, first)
+		if r.owners[first] != "" || reservedForOther {
 			continue
 		}
-		// If a power failure loses the file, the pod may get other IDs. No file that outlasts a boot has
-		// them.
+		// If a power failure loses the file, the pod may get other IDs. Only an instance has files that outlast
+		// a boot, and it records their range.
 		err := atomicfile.Options{NoSync: true}.Write(beneath.Join(dir, pod, usersFile),
 			fmt.Append(nil, first), 0o600)
 		if err != nil {

@@ -24,7 +24,7 @@ func TestRangesDoNotOverlap(t *testing.T) {
 		if err := os.MkdirAll(filepath.Join(dir, pod), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		first, err := r.acquire(dir, pod)
+		first, err := r.acquire(dir, pod, 0, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

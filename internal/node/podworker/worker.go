@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
@@ -29,6 +30,7 @@ type Worker struct {
 	record    *podRecord
 	files     podFiles
 	admission admission
+	instance  podInstance
 	devices   podDevices
 	volumes   *podVolumes
 	sandbox   podSandbox
@@ -59,6 +61,7 @@ func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
 		state: newState(granted, known, found, cmp.Or(node.MaxRestartDelay, lastBackOff), time.Now()),
 		emit:  node.Event,
 	}
+	w.record.state.inherits = projects.IsContainer(pod) && !w.record.state.sandbox
 	w.puller.adoptImageVolumes(&w.record.state, found)
 	if granted != pod {
 		w.record.state.pending = Pending{corev1.PodReasonDeferred, "The node has not checked the new resources yet"}
@@ -102,6 +105,7 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		files:     newPodFiles(n.Dir, n.LogDir, pod),
 	}
 	w.admission = admission{cluster: n.Cluster, appArmor: n.AppArmor}
+	w.instance = podInstance{store: n.Instances, files: w.files, log: w.log}
 	w.devices = podDevices{manager: n.Devices, claims: n.ResourceClaims, uid: string(pod.UID)}
 	w.resizer = resizer{runtime: n.Runtime, cgroups: n.Cgroups}
 	w.diskGuard = diskGuard{disks: &n.Disks, tasks: w.tasks, log: w.log}
@@ -116,6 +120,7 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 	}
 	configs := configBuilder{
 		nodeName:      n.Name,
+		instances:     n.Instances,
 		nodeAddresses: n.Addresses,
 		cluster:       n.Cluster,
 		cgroups:       n.Cgroups,
@@ -131,6 +136,7 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		cluster:          n.Cluster,
 		nodeAddresses:    n.Addresses,
 		ranges:           &n.ranges,
+		instances:        n.Instances,
 		noUserNamespaces: n.NoUserNamespaces,
 		files:            w.files,
 		configs:          configs,
@@ -146,26 +152,28 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		arrived:       time.Now(),
 	}
 	w.puller = &puller{
-		images:   n.Images,
-		cluster:  n.Cluster,
-		tasks:    w.tasks,
-		recheck:  w.mail.imagesCame,
-		metrics:  n.Metrics,
-		log:      w.log,
-		attempts: map[string]*pullAttempt{},
+		images:    n.Images,
+		cluster:   n.Cluster,
+		tasks:     w.tasks,
+		instances: n.Instances,
+		recheck:   w.mail.imagesCame,
+		metrics:   n.Metrics,
+		log:       w.log,
+		attempts:  map[string]*pullAttempt{},
 	}
 	hooks := hookRunner{runtime: n.Runtime, tasks: w.tasks}
 	w.starter = &starter{
-		runtime: n.Runtime,
-		images:  n.Images,
-		slots:   n.Slots,
-		files:   w.files,
-		volumes: w.volumes,
-		configs: configs,
-		filler:  filler{images: n.Images, volumes: w.volumes, configs: configs, tasks: w.tasks},
-		hooks:   hooks,
-		report:  w.reporter.report,
-		log:     w.log,
+		runtime:  n.Runtime,
+		images:   n.Images,
+		slots:    n.Slots,
+		files:    w.files,
+		volumes:  w.volumes,
+		configs:  configs,
+		filler:   filler{images: n.Images, volumes: w.volumes, configs: configs, tasks: w.tasks},
+		hooks:    hooks,
+		instance: w.instance,
+		report:   w.reporter.report,
+		log:      w.log,
 	}
 	w.stopper = &stopper{
 		runtime:       n.Runtime,
@@ -235,10 +243,18 @@ func (w *Worker) Halt(grace time.Duration) {
 // Halted is closed when no container of the pod runs after a Halt, or when the worker has ended.
 func (w *Worker) Halted() <-chan struct{} { return w.halted }
 
-// Evict makes the pod fail with a short grace period, or hurries its end if it ends anyway. disrupted means
-// that the node is the cause, and not the pod. Evict never blocks.
-func (w *Worker) Evict(message string, disrupted bool) {
-	why := &problem{reason: evicted, message: message, disrupted: disrupted}
+// Eviction says why a pod is evicted.
+type Eviction struct {
+	Message string
+	// Disrupted means that the node is the cause, and not the pod.
+	Disrupted bool
+	// FreesDisk means that the writable layers must go, although the pod's successor would inherit them.
+	FreesDisk bool
+}
+
+// Evict makes the pod fail with a short grace period, or hurries its end if it ends anyway. It never blocks.
+func (w *Worker) Evict(e Eviction) {
+	why := &problem{reason: evicted, message: e.Message, disrupted: e.Disrupted, freesDisk: e.FreesDisk}
 	w.mail.post(func(c *changes) { c.eviction = why })
 }
 

@@ -183,7 +183,7 @@ func TestEvictionOutlastsNoded(t *testing.T) {
 				p := podOf(tt.policy, con("a", tt.program))
 				w := b.run(p)
 				b.is(p, "Running Ready | a Running ready")
-				w.Evict("The node was low. ", true)
+				w.Evict(Eviction{Message: "The node was low. ", Disrupted: true})
 				time.Sleep(time.Second)
 				if st := b.status(p); st.Phase != corev1.PodRunning || st.Reason != "" {
 					t.Errorf("while the container runs, the API has the phase %s and the reason %q", st.Phase, st.Reason)
@@ -215,7 +215,7 @@ func TestFailureIsSavedBeforeContainersStop(t *testing.T) {
 		w := b.run(p)
 		b.is(p, "Running Ready | a Running ready")
 
-		w.Evict("The node was low. ", true)
+		w.Evict(Eviction{Message: "The node was low. ", Disrupted: true})
 
 		if want := `stop with the saved reason "Evicted", error <nil>`; !b.had(want) {
 			t.Errorf("events %q, want %q", b.events, want)

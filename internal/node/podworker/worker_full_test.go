@@ -120,7 +120,7 @@ func TestEvictionOnFullDisk(t *testing.T) {
 				b.node.RunDir = filepath.Join(filepath.Dir(b.node.Dir), "run")
 				w := b.run(p)
 				b.is(p, tt.before)
-				w.Evict("The node was low. ", true)
+				w.Evict(Eviction{Message: "The node was low. ", Disrupted: true})
 				synctest.Wait()
 				b.failSaves(p)
 				time.Sleep(time.Minute)

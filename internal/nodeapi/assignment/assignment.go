@@ -18,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
@@ -66,6 +67,7 @@ const TrustBundles = "clustertrustbundles.certificates.k8s.io"
 var table = newIndex(
 	Kind{Resource: "namespaces", New: empty[corev1.Namespace], Fields: []string{
 		"metadata.name", "metadata.uid", "metadata.annotations[" + hostdirs.FenceAnnotation + "]",
+		"metadata.labels[" + projects.ProjectLabel + "]", "metadata.annotations[" + projects.ProjectLabel + "]",
 	}},
 	Kind{Resource: "nodes", New: empty[corev1.Node], Fields: []string{
 		"metadata.name", "metadata.uid", "spec.podCIDR", "spec.podCIDRs", "status.addresses",
@@ -75,7 +77,7 @@ var table = newIndex(
 		"metadata.name", "metadata.namespace", "metadata.uid", "metadata.creationTimestamp",
 		"metadata.labels", "spec", "status.loadBalancer",
 		"metadata.annotations[" + corev1.AnnotationLoadBalancerSourceRangesKey + "]",
-		"metadata.annotations[" + podspec.DNSAliases + "]",
+		"metadata.annotations[" + podspec.DNSAliases + "]", "metadata.annotations[" + projects.NamesAnnotation + "]",
 	}},
 	Kind{Resource: "endpointslices.discovery.k8s.io", New: empty[discoveryv1.EndpointSlice], Fields: []string{
 		"metadata.name", "metadata.namespace", "metadata.labels", "addressType", "ports",

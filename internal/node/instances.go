@@ -1,0 +1,66 @@
+package node
+
+import (
+	"path/filepath"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/projects"
+	"github.com/wherry-project/wherry/internal/node/instances"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
+)
+
+// InstancesDir, in the data directory, has the files that the containers of Compose services keep outside their volumes.
+const InstancesDir = "instances"
+
+func (n *Node) newInstances() *instances.Store {
+	return instances.New(instances.Config{
+		Dir:     filepath.Join(n.cfg.DataDir, InstancesDir),
+		LogDir:  n.cfg.LogDir,
+		OwnerOf: n.cache.serviceOf,
+		Owners:  n.services,
+		Active:  n.activePods,
+		Log:     n.log,
+	})
+}
+
+// serviceOf implements instances.Config.OwnerOf. No eviction frees the files of a stopped service, so only the projects that an
+// administrator has set up may keep files.
+func (r *assignmentCache) serviceOf(pod *corev1.Pod) (instances.Owner, bool) {
+	owner := instances.Owner{NamespaceUID: r.namespaceOf(pod), Service: pod.Labels[projects.ServiceLabel]}
+	namespace, hasNamespace := get[*corev1.Namespace](r, "", pod.Namespace)
+	_, hasService := get[*corev1.Service](r, pod.Namespace, owner.Service)
+	return owner, owner.NamespaceUID != "" && hasNamespace && hasService && projects.HoldsProject(namespace)
+}
+
+// services implements instances.Config.Owners. The checkpoint may be outdated, and a removed node has an empty assignment.
+func (n *Node) services() (all map[instances.Owner]bool, known bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.cache.services(), n.synced && !n.removed
+}
+
+func (r *assignmentCache) services() map[instances.Owner]bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all := map[instances.Owner]bool{}
+	for key := range r.objects {
+		if key.Resource != "services" {
+			continue
+		}
+		if namespace, ok := assignment.Get[*corev1.Namespace](r.objects, "", key.Namespace); ok {
+			all[instances.Owner{NamespaceUID: string(namespace.UID), Service: key.Name}] = true
+		}
+	}
+	return all
+}
+
+// activePods implements instances.Config.Active.
+func (n *Node) activePods() map[string]bool {
+	uids := map[string]bool{}
+	for _, pod := range n.Pods() {
+		uids[string(pod.UID)] = pod.DeletionTimestamp == nil && !podstate.Done(pod)
+	}
+	return uids
+}

@@ -1,0 +1,60 @@
+package netview
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/api/projects"
+)
+
+func TestComposeNamesStayInTheirNetworks(t *testing.T) {
+	const front, back, proxy = projects.NetworkLabelPrefix + "f", projects.NetworkLabelPrefix + "b", projects.SharedLabelPrefix + "p"
+	v := New("n1")
+	for _, name := range []string{"shop", "blog"} {
+		v.Put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{projects.ProjectLabel: name}}})
+	}
+	tests := []struct {
+		namespace, name string
+		networks        []string
+		resolves        string
+	}{
+		{"shop", "web", []string{front, proxy}, "app web wiki"},
+		{"shop", "app", []string{front, back}, "app db web"},
+		{"shop", "db", []string{back}, "app db"},
+		{"blog", "wiki", []string{back, proxy}, "web wiki"},
+		{"tenant", "intruder", []string{back, proxy}, "intruder"},
+	}
+	var containers []Container
+	for i, tt := range tests {
+		meta := metav1.ObjectMeta{Namespace: tt.namespace, Name: tt.name, UID: types.UID(tt.name)}
+		meta.Labels = map[string]string{projects.ServiceLabel: tt.name}
+		var memberships []string
+		for _, label := range tt.networks {
+			meta.Labels[label] = "true"
+			memberships = append(memberships, fmt.Sprintf(`{"label": %q, "names": [%q]}`, label, tt.name))
+		}
+		meta.Annotations = map[string]string{projects.NamesAnnotation: "[" + strings.Join(memberships, ",") + "]"}
+		v.Put(&corev1.Service{ObjectMeta: meta})
+		own := []netip.Addr{netip.AddrFrom4([4]byte{10, 244, 0, byte(i + 1)})}
+		containers = append(containers, Container{Pod: &corev1.Pod{ObjectMeta: meta}, Addresses: own, Name: tt.name, Hostname: tt.name})
+	}
+	networks := v.ComposeNetworks(containers)
+	for _, tt := range tests {
+		var names []string
+		for _, n := range networks[tt.name] {
+			names = slices.AppendSeq(names, maps.Keys(n.Addresses))
+		}
+		slices.Sort(names)
+		if got := strings.Join(slices.Compact(names), " "); got != tt.resolves {
+			t.Errorf("%s resolves %q, want %q", tt.name, got, tt.resolves)
+		}
+	}
+}

@@ -1,0 +1,57 @@
+package podworker
+
+import (
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/projects"
+	"github.com/wherry-project/wherry/internal/node/instances"
+)
+
+func TestSuccessorContinuesTheContainer(t *testing.T) {
+	tests := []struct {
+		name string
+		end  func(w *Worker)
+		same bool
+	}{
+		{"deleted", func(w *Worker) { w.Want(nil) }, true},
+		{"evicted for memory", func(w *Worker) { w.Evict(Eviction{}) }, true},
+		{"evicted for disk space", func(w *Worker) { w.Evict(Eviction{FreesDisk: true}) }, false},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				store := instances.New(instances.Config{
+					Dir:    b.t.TempDir(),
+					LogDir: b.t.TempDir(),
+					OwnerOf: func(*corev1.Pod) (instances.Owner, bool) {
+						return instances.Owner{NamespaceUID: "n", Service: "a"}, true
+					},
+					Owners: func() (map[instances.Owner]bool, bool) { return nil, false },
+					Active: func() map[string]bool { return nil },
+				})
+				b.node.Instances = store
+				first := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+				first.Annotations = map[string]string{projects.ContainerAnnotation: "{}"}
+				next := first.DeepCopy()
+				next.Name, next.UID = "next", "next"
+				w := b.run(first)
+				b.is(first, "Running Ready | a Running ready")
+				before, _ := store.Dirs(first, "a")
+				b.run(next)
+				time.Sleep(time.Minute)
+				if phase := b.stored(next).Status.Phase; phase != corev1.PodPending {
+					b.t.Fatalf("beside its predecessor, the pod is %s", phase)
+				}
+				tt.end(w)
+				time.Sleep(time.Minute)
+				b.is(next, "Running Ready | a Running ready")
+				if after, _ := store.Dirs(next, "a"); after == "" || (after == before) != tt.same {
+					b.t.Errorf("the layer was %q and is %q; want the same: %v", before, after, tt.same)
+				}
+			})
+		})
+	}
+}
