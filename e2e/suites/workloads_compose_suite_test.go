@@ -183,7 +183,8 @@ func TestComposeApplication(t *testing.T) {
 	c.Do("compose exec app redis-cli -h redis ping", "PONG")
 	redis := c.Do("wherry -n shop get pod -l compose.wherry.dev/service=redis -o jsonpath={..podIP}")
 	checkClosed(c, "app", c, "static", "redis-cli -h "+redis+" ping")
-	checkClosed(c, "app", c, "redis", "wget -qO- static/")
+	static := c.Do("wherry -n shop get pod -l compose.wherry.dev/service=static -o jsonpath={..podIP}")
+	checkClosed(c, "app", c, "redis", "wget -qO- "+static+"/")
 
 	t.Log("up again, and a changed variable")
 	before := c.Do(pods)

@@ -343,10 +343,26 @@ func undo(u *call) {
 func restart(u *call) {
 	if u.app.isCompose() {
 		u.disturb()
-		u.compose("restart")
+		before := u.addresses()
+		if !u.compose("restart").ok() || !u.isIdeal() {
+			return
+		}
+		if after := u.addresses(); before != "" && after != "" && after != before {
+			u.fail(checkData, "`compose restart` has changed the services' addresses from %s to %s", before, after)
+		}
 		return
 	}
 	u.wherry("rollout restart %s", u.app.workload)
+}
+
+// addresses returns the addresses of a Compose project's services, or "" unless each service has one.
+func (u *call) addresses() string {
+	line := "wherry -n " + u.app.name + " get pods --field-selector status.phase=Running -o jsonpath={..podIP}"
+	r := u.cluster.execute(u.cluster.t.Context(), commandLimit, testbed.Client, line)
+	if len(strings.Fields(r.stdout)) != len(u.app.writers) {
+		return ""
+	}
+	return r.stdout
 }
 
 func composeDown(u *call) {

@@ -58,6 +58,7 @@ func (b *backups) printList(ctx context.Context, names []string) error {
 		return err
 	}
 	fmt.Fprintln(b.ErrOut, "\nRepository:", list.GetAddress())
+	fmt.Fprintln(b.ErrOut, "No backup has the files that a container keeps outside its volumes.")
 	for _, s := range list.GetSeries() {
 		b.warnAll(s.GetProblems())
 	}

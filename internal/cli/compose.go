@@ -149,6 +149,7 @@ func (c *composeCommands) open(name string, do func(*deploy.Project) error) erro
 		Kube:          kube,
 		Dynamic:       objects,
 		Images:        images,
+		Pods:          wherryv1.NewPodsClient(conn),
 		ClusterDomain: c.clusterDomain,
 		ImportImage: func(ctx context.Context, nodes []string, archive io.Reader) error {
 			return (&imageCommands{session: c.session, nodes: nodes}).importFrom(ctx, images, archive, "the image")

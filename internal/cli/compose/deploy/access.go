@@ -152,11 +152,8 @@ func (p *accessPlan) accessOf(w *workload) []access {
 			}
 		}
 	}
-	t, _, _ := p.services.result.Find(w.Services[0].Name)
-	for _, o := range t.Support {
-		if o.GetLabels()[projects.OwnerLabel] != "" {
-			all = append(all, access{service: w.Services[0].Name, text: "the services of other projects in " + o.GetNamespace()})
-		}
+	for _, network := range projects.SharedNetworks(w.template.Labels) {
+		all = append(all, access{service: w.Services[0].Name, text: "the services of other projects in the network " + network})
 	}
 	return all
 }

@@ -54,7 +54,7 @@ func TestHostileFileNeedsConsent(t *testing.T) {
 		{name: "a profile", keys: "security_opt: [apparmor=runc]", want: []string{`AppArmor profile "runc"`}},
 		{name: "a limit", keys: "ulimits: {rtprio: 99}", want: []string{"a raised limit rtprio"}},
 		{name: "line breaks", keys: `cap_add: ["A\nB"]`, want: []string{`capability A\nB`}},
-		{name: "a shared network", keys: "networks: [n]", rest: "networks: {n: {name: proxy}}", want: []string{"compose-network-proxy"}},
+		{name: "a shared network", keys: "networks: [n]", rest: "networks: {n: {name: proxy}}", want: []string{"the network proxy"}},
 		{name: "a build",
 			keys: "pull_policy: build, build: {context: OTHER, ssh: [default], network: host, cache_to: ['type=local,dest=/x']}",
 			want: []string{`reads "OTHER"`, `"--ssh=default"`, `"--network=host"`, `dest=/x"`, `becomes the image "app"`}},

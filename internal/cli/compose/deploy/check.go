@@ -39,32 +39,14 @@ type preflight struct {
 	ports    *portCheck
 }
 
-// checkNamespaces returns the names of the namespaces that Up has to create.
-func (p *preflight) checkNamespaces(ctx context.Context) ([]string, error) {
-	var missing []string
-	if p.namespace == nil {
-		missing = append(missing, p.Namespace)
-	} else if len(p.services.result.SharedNamespaces) > 0 && !p.scope.owns(p.namespace) {
+// checkNamespace refuses a namespace in which the project would lack its networks or its data.
+func (p *preflight) checkNamespace(ctx context.Context) error {
+	if p.services.result.SharesNetworks && p.namespace != nil && !p.scope.owns(p.namespace) {
 		p.found.refuse("an external network admits only the namespaces of Compose projects: run `wherry label namespace %s %s=%s`",
 			p.Namespace, projects.ProjectLabel, p.scope.label())
 	}
-	for _, shared := range p.services.result.SharedNamespaces {
-		live, err := optional(p.Kube.CoreV1().Namespaces().Get(ctx, shared.Name, metav1.GetOptions{}))
-		switch {
-		case err != nil:
-			return nil, err
-		case live == nil:
-			missing = append(missing, shared.Name)
-		case !metav1.HasLabel(live.ObjectMeta, projects.SharedNetworkLabel):
-			p.found.refuse("namespace %s exists, and is not that of a shared network: give the network another name", shared.Name)
-		default:
-			if err := p.store.list(ctx, p.state, key{kind: serviceKind, namespace: shared.Name}, ""); err != nil {
-				return nil, err
-			}
-		}
-	}
 	if p.stored != nil || p.Named {
-		return missing, nil
+		return nil
 	}
 	others, err := records(ctx, p.Kube, metav1.NamespaceAll)
 	for _, other := range others {
@@ -73,7 +55,7 @@ func (p *preflight) checkNamespaces(ctx context.Context) ([]string, error) {
 				p.Name, other.namespace, p.Namespace)
 		}
 	}
-	return missing, err
+	return err
 }
 
 func (p *preflight) checkOwners() {
@@ -89,7 +71,7 @@ func (p *preflight) checkOwners() {
 }
 
 // checkPods checks what the node and Pod Security will say to new pods.
-func (p *preflight) checkPods(ctx context.Context, templates []*workload, missing []string) error {
+func (p *preflight) checkPods(ctx context.Context, templates []*workload) error {
 	if len(templates) == 0 {
 		return nil
 	}
@@ -106,7 +88,7 @@ func (p *preflight) checkPods(ctx context.Context, templates []*workload, missin
 		if level == "privileged" {
 			break
 		}
-		if err := p.checkPodSecurity(ctx, w, dryRunNamespace(p.Namespace, missing)); err != nil {
+		if err := p.checkPodSecurity(ctx, w, p.dryRunNamespace()); err != nil {
 			return err
 		}
 	}
@@ -165,15 +147,15 @@ func isRefusal(err error) bool {
 		apierrors.IsRequestEntityTooLargeError(err)
 }
 
-func dryRunNamespace(namespace string, missing []string) string {
-	if slices.Contains(missing, namespace) {
+func (p *preflight) dryRunNamespace() string {
+	if p.namespace == nil {
 		return standIn
 	}
-	return namespace
+	return p.Namespace
 }
 
 // dryRun has the API check all writes.
-func (p *preflight) dryRun(ctx context.Context, missing []string) error {
+func (p *preflight) dryRun(ctx context.Context) error {
 	var mu sync.Mutex
 	var refusals Refusals
 	g, ctx := errgroup.WithContext(ctx)
@@ -195,12 +177,12 @@ func (p *preflight) dryRun(ctx context.Context, missing []string) error {
 	dry := []string{metav1.DryRunAll}
 	for _, o := range filter.Slice(p.changes.allObjects(), p.changes.differs) {
 		moved := o.DeepCopy()
-		moved.SetNamespace(dryRunNamespace(o.GetNamespace(), missing))
+		moved.SetNamespace(p.dryRunNamespace())
 		try(keyOf(o).String(), func() error { return p.changes.write(ctx, moved, dry) })
 	}
 	for _, f := range p.data.fills {
 		claim := f.claim.DeepCopy()
-		claim.Namespace = dryRunNamespace(p.Namespace, missing)
+		claim.Namespace = p.dryRunNamespace()
 		try("claim "+claim.Name, func() error {
 			_, err := p.Kube.CoreV1().PersistentVolumeClaims(claim.Namespace).Create(ctx, claim, metav1.CreateOptions{DryRun: dry})
 			return err

@@ -31,6 +31,7 @@ type Config struct {
 	Kube    kubernetes.Interface
 	Dynamic dynamic.Interface
 	Images  wherryv1.ImagesClient
+	Pods    wherryv1.PodsClient
 	// ClusterDomain returns the DNS domain of Services.
 	ClusterDomain func(ctx context.Context) (string, error)
 	// ImportImage loads an archive of images onto nodes.
@@ -79,7 +80,7 @@ func New(c Config) *Project {
 	p.nodes = &nodeChooser{namespace: c.Namespace, kube: c.Kube, host: c.Host}
 	p.watcher = &podWatcher{scope: p.scope, kube: c.Kube, progress: c.Progress}
 	p.runner = &runner{scope: p.scope, dynamic: c.Dynamic, watcher: p.watcher, out: p.out}
-	p.logs = &logReader{namespace: c.Namespace, kube: c.Kube, out: p.out}
+	p.logs = &logReader{namespace: c.Namespace, kube: c.Kube, pods: c.Pods, out: p.out}
 	p.trash = &trash{scope: p.scope, kube: c.Kube, store: p.store, out: p.out}
 	return p
 }

@@ -132,19 +132,6 @@ func TestForgottenNamespaceFlagStartsNoEmptyCopy(t *testing.T) {
 	w.refused(w.tryUp(database("data:/data"), UpOptions{}), "has its data in namespace elsewhere")
 }
 
-func TestSharedNetworkKeepsOtherProjectsNames(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	const file = "services: {web: {image: app, networks: [proxy]}}\nnetworks: {proxy: {external: true}}"
-	w.up(file, UpOptions{})
-	w.Name, w.Namespace = "blog", "blog"
-	w.up(file, UpOptions{})
-	w.must(w.project().Down(t.Context(), DownOptions{}))
-	if left := w.paths("services/compose-network-"); len(left) != 1 || !strings.Contains(left[0], "/shop-web") {
-		t.Errorf("the shared network has %q, want the Service of shop", left)
-	}
-}
-
 func TestCopiedLabelsAreNotPruned(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)

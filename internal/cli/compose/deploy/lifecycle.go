@@ -58,6 +58,9 @@ func (p *Project) Restart(ctx context.Context, services []string, dependents boo
 			return w.restartsWith(restarted) && !slices.Contains(chosen, w)
 		})...)
 	}
+	for _, w := range chosen {
+		w.restarts = true
+	}
 	// A pod that was merely deleted would get its successor while it still writes to their volumes.
 	if err := p.runner.stopAll(ctx, chosen, grace); err != nil {
 		return err

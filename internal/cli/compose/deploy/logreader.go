@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -14,6 +15,11 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/base/filter"
+	"github.com/wherry-project/wherry/internal/base/prototime"
+	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
 )
 
 // maxLine is the length at which a line of a log is split.
@@ -23,6 +29,7 @@ const maxLine = 256 << 10
 type logReader struct {
 	namespace string
 	kube      kubernetes.Interface
+	pods      wherryv1.PodsClient
 	out       *printer
 }
 
@@ -44,6 +51,58 @@ func (l *logReader) copyLog(ctx context.Context, c instance, o LogOptions, follo
 		return fmt.Errorf("read the log of %s: %w", c.shortName(c.index), err)
 	}
 	defer stream.Close()
+	return l.printLines(stream, c, o, prefix)
+}
+
+// copyStopped prints the logs of the stopped services, which have no pods.
+func (l *logReader) copyStopped(ctx context.Context, s *state, o LogOptions) (failed error) {
+	for _, w := range running(s.workloads, o.Services) {
+		if !w.stopped || slices.ContainsFunc(s.pods, w.controls) {
+			continue
+		}
+		last, err := l.lastPods(ctx, w)
+		failed = errors.Join(failed, err)
+		for i, pod := range last {
+			for _, of := range w.Services {
+				c := instance{service: of, index: i + 1}
+				if o.selects(c) && slices.Contains(pod.ContainerNames(), of.Container) {
+					failed = errors.Join(failed, l.copyEnded(ctx, pod, c, o, o.prefix(s.workloads, c)))
+				}
+			}
+		}
+	}
+	return failed
+}
+
+// lastPods returns the pods that a stopped workload had, as far as the nodes remember them.
+func (l *logReader) lastPods(ctx context.Context, w *workload) ([]endedpods.Pod, error) {
+	found, err := endedpods.List(ctx, l.pods, endedpods.Of(w.GetKind(), l.namespace, w.GetName()))
+	if err != nil {
+		return nil, fmt.Errorf("find the logs of %s: %w", w.Services[0].Name, err)
+	}
+	for _, gap := range found.Gaps {
+		l.out.warn("%s", gap)
+	}
+	own := filter.Slice(found.Pods, func(pod endedpods.Pod) bool { return pod.GetEndTime().AsTime().After(w.GetCreationTimestamp().Time) })
+	return own[:min(len(own), w.Replicas)], nil
+}
+
+func (l *logReader) copyEnded(ctx context.Context, pod endedpods.Pod, c instance, o LogOptions, prefix string) error {
+	request := &wherryv1.LogsRequest{
+		Container:  c.Container,
+		TailLines:  o.Tail,
+		Timestamps: o.Timestamps || !o.Until.IsZero(),
+		StartTime:  prototime.Stamp(o.Since),
+	}
+	stream, sink := io.Pipe()
+	var copying sync.WaitGroup
+	defer copying.Wait()
+	defer stream.Close()
+	copying.Go(func() { sink.CloseWithError(pod.CopyLog(ctx, l.pods, request, sink)) })
+	return l.printLines(stream, c, o, prefix)
+}
+
+func (l *logReader) printLines(stream io.Reader, c instance, o LogOptions, prefix string) error {
 	lines := bufio.NewReaderSize(stream, maxLine)
 	for {
 		data, err := lines.ReadSlice('\n')

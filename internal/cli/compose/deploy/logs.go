@@ -35,6 +35,14 @@ func (o LogOptions) selects(c instance) bool {
 	return ofService && ofReplica && !slices.Contains(o.Except, c.Name)
 }
 
+// withEarlierRuns returns options that also select the logs from before a restart. A node includes these only for a start time.
+func (o LogOptions) withEarlierRuns() LogOptions {
+	if o.Since.IsZero() {
+		o.Since = time.Unix(1, 0)
+	}
+	return o
+}
+
 // started returns the containers that have run.
 func started(all []*workload, pods []*corev1.Pod) []instance {
 	var out []instance
@@ -63,7 +71,8 @@ func (p *Project) Logs(ctx context.Context, o LogOptions) error {
 	if err != nil {
 		return err
 	}
-	var failed error
+	o = o.withEarlierRuns()
+	failed := p.logs.copyStopped(ctx, s, o)
 	for _, c := range filter.Slice(started(s.workloads, s.pods), o.selects) {
 		failed = errors.Join(failed, p.logs.copyLog(ctx, c, o, false, o.prefix(s.workloads, c)))
 	}
@@ -125,6 +134,12 @@ func (p *Project) Follow(ctx context.Context, o LogOptions, abort func(Exit) boo
 	copied := map[string]chan struct{}{} // by run
 	reported := map[string]bool{}
 	options := o
+	if len(o.Started) == 0 { // `up` shows only the present run
+		options = o.withEarlierRuns()
+		if err := p.logs.copyStopped(ctx, s, options); err != nil {
+			return nil, err
+		}
+	}
 	err = p.watcher.watch(ctx, func(pods []*corev1.Pod) (bool, error) {
 		for _, c := range started(s.workloads, pods) {
 			id := c.runID()
@@ -146,7 +161,9 @@ func (p *Project) Follow(ctx context.Context, o LogOptions, abort func(Exit) boo
 				return true, nil
 			}
 		}
-		options.Tail = nil // later containers are shown from their start
+		// Later runs are shown from their start, and without the runs before them.
+		options.Tail = nil
+		options.Since = time.Time{}
 		return p.allEnded(ctx, running(s.workloads, slices.Concat(o.Services, o.Started)), pods)
 	})
 	return cause, err
@@ -165,6 +182,9 @@ func (p *Project) allEnded(ctx context.Context, all []*workload, pods []*corev1.
 	}
 	return !slices.ContainsFunc(all, func(w *workload) bool {
 		w = now.workload(w.key())
-		return w != nil && !w.stopped && !w.ended()
+		if w == nil || w.ended() {
+			return false
+		}
+		return !w.stopped || w.GetAnnotations()[restartingAnnotation] != ""
 	}), nil
 }

@@ -29,6 +29,8 @@ type objectPlan struct {
 	services *servicePlan
 	logins   *logins
 
+	// creation is the value of projects.CreationAnnotation for the containers that this plan creates.
+	creation string
 	// files replaces the saved files of the project, unless it is nil.
 	files savedFiles
 	// support has all objects but the workloads and the claims.
@@ -144,6 +146,7 @@ func (p *objectPlan) workloadOf(t translate.Workload) (*workload, error) {
 		return nil, err
 	}
 	metav1.SetMetaDataAnnotation(&template.ObjectMeta, hashKey, hash)
+	metav1.SetMetaDataAnnotation(&template.ObjectMeta, projects.CreationAnnotation, p.creationOf(t, hash))
 	metav1.SetMetaDataLabel(&template.ObjectMeta, projects.ProjectLabel, p.scope.label())
 	for _, s := range t.Services {
 		alias := p.file.Services[s.Name].ContainerName
@@ -168,6 +171,24 @@ func (p *objectPlan) workloadOf(t translate.Workload) (*workload, error) {
 		return nil, err
 	}
 	return parseWorkload(o)
+}
+
+// creationOf returns the value of projects.CreationAnnotation for a workload whose pods have a hash. Only a new value makes the node
+// discard the containers' files.
+func (p *objectPlan) creationOf(t translate.Workload, hash string) string {
+	live, _ := find(p.workloads, t.Services[0].Name)
+	if live == nil || live.hash() != hash || p.options.forces(live) {
+		return p.creation
+	}
+	return live.template.Annotations[projects.CreationAnnotation]
+}
+
+// forces reports whether the flags ask for new containers of a workload that has not changed.
+func (o UpOptions) forces(w *workload) bool {
+	if len(o.Services) == 0 || w.has(o.Services...) {
+		return o.ForceRecreate
+	}
+	return o.RecreateDeps
 }
 
 func hashOf(v any) (string, error) {

@@ -3,6 +3,7 @@ package deploy
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"maps"
 	"slices"
@@ -67,7 +68,7 @@ func connectParts(r *request, site *sitePlan) *plan {
 	p.services = &servicePlan{request: r, site: site}
 	p.images = &imagePlan{request: r, site: site, services: p.services, logins: logins, present: map[string]translate.Image{}}
 	p.backups = &backupPlan{request: r, found: p.found, site: site, services: p.services, paths: map[string]coverage{}}
-	p.changes = &objectPlan{request: r, found: p.found, services: p.services, logins: logins}
+	p.changes = &objectPlan{request: r, found: p.found, services: p.services, logins: logins, creation: rand.Text()}
 	p.data = &dataPlan{request: r, found: p.found, site: site, services: p.services, backups: p.backups, changes: p.changes}
 	ports := &portCheck{request: r, found: p.found, site: site, services: p.services, changes: p.changes}
 	p.preflight = &preflight{request: r, found: p.found, services: p.services, changes: p.changes, data: p.data, ports: ports}
@@ -101,10 +102,7 @@ func (p *Project) newPlan(ctx context.Context, file *project.Project, o UpOption
 	pl := connectParts(r, site)
 	pl.services.translate(pl.images.present, nil, false) // only finds the mounts
 	pl.backups.decide()
-	if len(pl.services.full.SharedNamespaces) > 0 {
-		pl.services.domain, err = p.ClusterDomain(ctx)
-	}
-	return pl, err
+	return pl, nil
 }
 
 func (p *plan) translate(draft bool) {
@@ -127,8 +125,7 @@ func (p *plan) check(ctx context.Context, also Refusals) error {
 	if err != nil {
 		return err
 	}
-	missing, err := p.preflight.checkNamespaces(ctx)
-	if err != nil {
+	if err := p.preflight.checkNamespace(ctx); err != nil {
 		return err
 	}
 	p.preflight.checkOwners()
@@ -137,14 +134,14 @@ func (p *plan) check(ctx context.Context, also Refusals) error {
 	if err := p.data.planData(ctx); err != nil {
 		return err
 	}
-	if err := p.preflight.checkPods(ctx, templates, missing); err != nil {
+	if err := p.preflight.checkPods(ctx, templates); err != nil {
 		return err
 	}
 	if err := p.preflight.ports.checkLoadBalancers(ctx); err != nil {
 		return err
 	}
 	if complete {
-		if err := p.preflight.dryRun(ctx, missing); err != nil {
+		if err := p.preflight.dryRun(ctx); err != nil {
 			return err
 		}
 	}

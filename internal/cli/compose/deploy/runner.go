@@ -60,7 +60,11 @@ func (r *runner) setRunning(ctx context.Context, w *workload, run bool) error {
 	default:
 		field = `"replicas": 0`
 	}
-	patch := []byte(`{"spec": {` + field + `}}`)
+	restarting := "null"
+	if w.restarts && !run {
+		restarting = `"true"`
+	}
+	patch := fmt.Appendf(nil, `{"metadata": {"annotations": {%q: %s}}, "spec": {%s}}`, restartingAnnotation, restarting, field)
 	options := metav1.PatchOptions{FieldManager: fieldManager}
 	_, err := w.key().client(r.dynamic).Patch(ctx, w.GetName(), types.MergePatchType, patch, options)
 	return err

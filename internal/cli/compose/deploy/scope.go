@@ -18,9 +18,6 @@ func (p scope) label() string { return translate.ProjectLabelValue(p.name) }
 
 // owns reports whether an object has the project's label.
 func (p scope) owns(o metav1.Object) bool {
-	if namespace := o.GetNamespace(); namespace != "" && namespace != p.namespace {
-		return o.GetLabels()[projects.OwnerLabel] == p.namespace
-	}
 	return o.GetLabels()[projects.ProjectLabel] == p.label()
 }
 

@@ -25,7 +25,6 @@ func (p *servicePlan) translate(images map[string]translate.Image, backedUp []st
 	opts.Namespace = p.Namespace
 	opts.Node = p.site.home
 	opts.AddressPool = p.site.addressPool
-	opts.NodeAddress = address(p.site.node)
 	opts.Architecture = p.site.node.Status.NodeInfo.Architecture
 	opts.Local = p.site.local
 	opts.ClusterDomain = p.domain

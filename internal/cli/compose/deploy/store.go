@@ -36,9 +36,6 @@ func (p *stateStore) read(ctx context.Context, kinds ...string) (*state, error) 
 	g, reading := errgroup.WithContext(ctx)
 	if len(kinds) == 0 {
 		kinds = slices.Collect(maps.Keys(resources))
-		g.Go(func() error {
-			return p.list(reading, s, key{kind: serviceKind}, projects.OwnerLabel+"="+p.scope.namespace)
-		})
 	}
 	for _, kind := range kinds {
 		g.Go(func() error { return p.list(reading, s, key{kind: kind, namespace: p.scope.namespace}, "") })

@@ -10,7 +10,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -175,7 +174,7 @@ func (p *rollout) carryOut(ctx context.Context) error {
 	if err := p.store.checkRecord(ctx, p.state); err != nil {
 		return err
 	}
-	if err := p.createNamespaces(ctx); err != nil {
+	if err := p.createNamespace(ctx); err != nil {
 		return err
 	}
 	for _, pod := range p.pods { // a Deployment waits for its former pods
@@ -212,16 +211,11 @@ func (p *rollout) carryOut(ctx context.Context) error {
 	return p.warnOfHostPorts(ctx)
 }
 
-func (p *rollout) createNamespaces(ctx context.Context) error {
-	all := slices.Clone(p.services.result.SharedNamespaces)
+func (p *rollout) createNamespace(ctx context.Context) error {
 	if p.namespace == nil {
-		all = append(all, p.services.result.Namespace)
-	}
-	for _, namespace := range all {
-		_, err := p.Kube.CoreV1().Namespaces().Create(ctx, namespace, metav1.CreateOptions{FieldManager: fieldManager})
-		// If the project's own namespace has appeared since the plan was made, it may belong to someone else.
-		sharedExists := namespace != p.services.result.Namespace && apierrors.IsAlreadyExists(err)
-		if err != nil && !sharedExists {
+		// If the namespace has appeared since the plan was made, it may belong to someone else, so that is an error too.
+		_, err := p.Kube.CoreV1().Namespaces().Create(ctx, p.services.result.Namespace, metav1.CreateOptions{FieldManager: fieldManager})
+		if err != nil {
 			return err
 		}
 	}
@@ -326,14 +320,10 @@ func (p *rollout) start(ctx context.Context) error {
 	}
 	recreated := map[*workload]bool{}
 	for _, w := range p.changes.wanted { // each after its dependencies
-		forced := p.options.RecreateDeps
-		if len(p.options.Services) == 0 || w.has(p.options.Services...) {
-			forced = p.options.ForceRecreate
-		}
 		followsDependency := slices.ContainsFunc(p.changes.wanted, func(other *workload) bool {
 			return recreated[other] && w.restartsWith(other)
 		})
-		needsNewPods := forced || p.changes.replacesPods(w) || followsDependency
+		needsNewPods := p.options.forces(w) || p.changes.replacesPods(w) || followsDependency
 		recreated[w] = p.changes.predecessor(w) != nil && needsNewPods
 	}
 	if p.options.NoStart {

@@ -23,6 +23,8 @@ const (
 	// servicesAnnotation describes the Compose services of a Deployment or Job, as JSON, for the commands that work
 	// without the Compose file.
 	servicesAnnotation = "compose.wherry.dev/services"
+	// restartingAnnotation marks a workload that `wherry compose restart` has stopped, so that `logs -f` waits for its start.
+	restartingAnnotation = "compose.wherry.dev/restarting"
 	// hashKey has a hash of what `wherry compose up` has applied: a label of an object, and an annotation of a pod.
 	hashKey = "compose.wherry.dev/hash"
 )
@@ -60,6 +62,8 @@ type workload struct {
 	template corev1.PodTemplateSpec
 	// stopped means scaled to zero or suspended. Only a Job can have succeeded or failed.
 	stopped, succeeded, failed bool
+	// restarts means that this command starts the workload again after it has stopped it.
+	restarts bool
 }
 
 func parseWorkload(o *object) (*workload, error) {

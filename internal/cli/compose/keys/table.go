@@ -29,9 +29,8 @@ func serviceKeys() []row {
 		{works, "shm_size tmpfs", "An emptyDir in memory. Options other than `size` and `ro` give a warning.", "", ""},
 		{works, "devices devices.{source,target,permissions} ulimits ulimits.*.{soft,hard} stop_signal",
 			"The annotation `wherry.dev/container-options`. The names of CDI devices are refused.", "", ""},
-		{works, "hostname domainname dns_opt dns_search extra_hosts", "The pod's fields. `host-gateway` is the node's address.", "", ""},
-		{works, "dns", "The resolvers of a service that has no other service to find. Otherwise the cluster's DNS comes first, " +
-			"with a warning.", "", ""},
+		{works, "hostname domainname dns_opt dns_search extra_hosts", "As in Docker. `host-gateway` is the node's address.", "", ""},
+		{works, "dns", "The resolvers for the names outside the service's networks. The first three count.", "", ""},
 		{works, "stop_grace_period", "The grace period; 10 s by default.", "", ""},
 		{works, "post_start post_start.{command,environment,working_dir,user} pre_stop pre_stop.{command,environment,working_dir,user}",
 			"Hooks. They run as the container's user; another user is refused.", "", ""},
@@ -41,7 +40,7 @@ func serviceKeys() []row {
 		{works, "labels label_file", "Annotations of the workload. Traefik's labels become Ingresses.", "", ""},
 		{works, "annotations", "Annotations of the pod. Those of Kubernetes and Wherry are refused, except those for backups.", "", ""},
 		{works, "profiles extends extends.{file,service} attach", "As in Docker.", "", ""},
-		{works, "container_name links networks networks.*.aliases", "Names in the DNS, for all services of the project. " +
+		{works, "container_name links external_links networks networks.*.aliases", "Names in the DNS of the service's networks. " +
 			"A NetworkPolicy for each network opens all ports to its members.", "", ""},
 		{works, "network_mode", "`host`, `bridge`, `none`, and `service:`, which joins that service's pod. " +
 			"`container:` must name a container of the project.", "", ""},
@@ -81,7 +80,6 @@ func serviceKeys() []row {
 		{warns, "networks.*.{ipv4_address,ipv6_address}", "a pod cannot have a fixed address",
 			"reach the service by its name (refused if the project uses the address, or the network is shared)", ""},
 		{warns, "networks.*.use_service_name_alias", "a service's name always resolves", "", "true"},
-		{warns, "external_links", "there are no containers outside projects", "let both projects join an external network", ""},
 		{warns, "deploy.{mode,endpoint_mode,labels,placement,update_config,rollback_config} deploy.restart_policy.{delay,window}",
 			"it is meant for Docker Swarm", "", "replicated"},
 

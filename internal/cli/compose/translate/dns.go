@@ -1,7 +1,7 @@
 package translate
 
 import (
-	"cmp"
+	"encoding/json"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -9,16 +9,20 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/names"
 )
 
-// aliases returns the names under which Docker resolves a service in the networks.
+// aliases returns the names under which Docker resolves all containers of a service in the networks.
 func (t *translation) aliases(s types.ServiceConfig, networks []string) []string {
-	out := []string{s.Name, cmp.Or(s.ContainerName, t.project.Name+"-"+s.Name+"-1"), s.Hostname}
+	out := []string{s.Name, s.ContainerName, s.Hostname}
+	if s.ContainerName == "" && s.GetScale() == 1 { // only their node knows the numbers of several containers
+		out = append(out, t.containerPrefix(s)+"1")
+	}
 	if s.Hostname != "" && s.DomainName != "" {
 		out = append(out, s.Hostname+"."+s.DomainName)
 	}
@@ -27,74 +31,95 @@ func (t *translation) aliases(s types.ServiceConfig, networks []string) []string
 			out = append(out, n.Aliases...)
 		}
 	}
-	for _, name := range sortedKeys(t.all) {
-		for _, link := range t.all[name].Links {
-			if target, alias, _ := strings.Cut(link, ":"); target == s.Name {
-				out = append(out, alias)
-			}
-		}
-	}
 	return filter.Slice(out, func(alias string) bool { return alias != "" })
 }
 
-func (p *pod) setAliases(service *corev1.Service, networks []string) {
-	var aliases []string
-	for _, s := range p.members {
-		for _, alias := range p.aliases(s, networks) {
-			alias = strings.ToLower(alias)
-			err := podspec.CheckDNSAlias(alias)
-			switch {
-			case alias == service.Name || slices.Contains(aliases, alias):
-			case err != nil:
-				p.about(s.Name).warn("networks", "a name does not resolve: "+err.Error(), "")
-			case len(aliases) == podspec.MaxDNSAliases:
-				p.about(s.Name).refuse("networks", fmt.Sprintf("the service has more than %d names", len(aliases)), "remove some aliases")
-			default:
-				aliases = append(aliases, alias)
+// containerPrefix returns the name of a service's containers without their number.
+func (t *translation) containerPrefix(s types.ServiceConfig) string {
+	return t.project.Name + "-" + s.Name + "-"
+}
+
+// setNames lists on the pod's Service the names that the pod has in each of its networks.
+func (p *pod) setNames(service *corev1.Service, networks []network) {
+	var all []projects.Membership
+	for _, n := range networks {
+		m := projects.Membership{Label: n.label(), Network: n.dockerName}
+		for _, s := range p.members {
+			for _, alias := range p.aliases(s, []string{n.key}) {
+				alias = strings.ToLower(alias)
+				if !projects.IsHostname(alias) {
+					p.about(s.Name).warn("networks", fmt.Sprintf("%q does not resolve, because it is no host name", alias), "")
+				} else if !slices.Contains(m.Names, alias) {
+					m.Names = append(m.Names, alias)
+				}
 			}
 		}
+		all = append(all, m)
 	}
-	if len(aliases) > 0 {
-		service.Annotations = map[string]string{podspec.DNSAliases: strings.Join(aliases, ",")}
+	if len(all) > 0 {
+		p.annotateWithJSON(&service.ObjectMeta, projects.NamesAnnotation, all)
 	}
 }
 
-func (p *pod) setHostname() {
-	for _, s := range p.members[1:] {
-		if s.Hostname != "" || s.DomainName != "" || s.Uts != "" {
-			p.about(s.Name).warn("hostname", "the service has the host name of "+p.members[0].Name, "")
+func (p *pod) annotateWithJSON(meta *metav1.ObjectMeta, key string, value any) {
+	text, err := json.Marshal(value)
+	if err != nil || len(text) > projects.MaxAnnotationSize {
+		p.about(p.members[0].Name).refuse("networks", "the service has too many names", "remove some aliases, links or extra hosts")
+		return
+	}
+	metav1.SetMetaDataAnnotation(meta, key, string(text))
+}
+
+// describeContainer makes the node run the pod as Docker runs a container.
+func (p *pod) describeContainer() {
+	owner := p.members[0]
+	c := projects.Container{
+		Name:        owner.ContainerName,
+		Prefix:      p.containerPrefix(owner),
+		Hostname:    p.hostname(),
+		Domain:      owner.DomainName,
+		HostGateway: p.setHosts(),
+		Links:       map[string]string{},
+		Internal:    p.isolated,
+	}
+	for _, s := range p.members {
+		for _, link := range slices.Concat(s.Links, s.ExternalLinks) {
+			if target, alias, _ := strings.Cut(strings.ToLower(link), ":"); alias != "" {
+				c.Links[alias] = target
+			}
 		}
 	}
+	p.annotateWithJSON(&p.template.ObjectMeta, projects.ContainerAnnotation, c)
+}
+
+// hostname returns the pod's host name, or "" if the node chooses it.
+func (p *pod) hostname() string {
 	s := p.members[0]
+	for _, joiner := range p.members[1:] {
+		if joiner.Hostname != "" || joiner.DomainName != "" || joiner.Uts != "" {
+			p.about(joiner.Name).warn("hostname", "the service has the host name of "+s.Name, "")
+		}
+	}
 	r := p.about(s.Name)
 	name := s.Hostname
-	if s.DomainName != "" {
-		name = cmp.Or(name, p.name) + "." + s.DomainName
-	}
 	if s.Uts == "host" && !p.spec.HostNetwork {
 		name = p.opts.Node
 		r.warn("uts", "the service gets its node's name, but cannot change it", "")
 	}
-	switch {
-	case name == "":
-	case p.spec.HostNetwork:
-		r.warn("hostname", "ignored, because the service has the network and the name of its node", "")
-	case len(validation.IsDNS1123Label(name)) == 0:
-		p.spec.Hostname = name
-	case len(validation.IsDNS1123Subdomain(strings.ToLower(name))) == 0 && len(name) <= 64 && strings.Contains(name, "."):
-		p.spec.HostnameOverride = new(strings.ToLower(name))
-	default:
-		p.spec.Hostname = names.Label(name)
-		r.warn("hostname", "the host name is "+p.spec.Hostname+", because a pod cannot have the name "+name, "")
+	valid := projects.IsHostname(name) && len(name) <= projects.MaxHostname
+	if name == "" || valid {
+		return name
 	}
+	r.warn("hostname", fmt.Sprintf("the host name is %s, because %q is invalid", names.Label(name), name), "")
+	return names.Label(name)
 }
 
 // maxNameservers is the limit of resolv.conf.
 const maxNameservers = 3
 
-// setResolver applies dns, dns_search and dns_opt. searches has the domains of the pod's shared networks.
-func (p *pod) setResolver(searches []string) {
-	config := &corev1.PodDNSConfig{Searches: searches}
+// setResolver applies dns, dns_search and dns_opt. The container's own DNS server forwards to the servers of dns.
+func (p *pod) setResolver() {
+	config := &corev1.PodDNSConfig{}
 	for _, s := range p.members {
 		r := p.about(s.Name)
 		for _, server := range s.DNS {
@@ -117,32 +142,26 @@ func (p *pod) setResolver(searches []string) {
 			}
 		}
 	}
-	hasNoPeers := len(searches) == 0 && len(p.all) == len(p.members) // so it needs no names of the cluster
-	switch {
-	case len(config.Nameservers) == 0:
-	case p.spec.HostNetwork || hasNoPeers:
+	if len(config.Nameservers) > 0 {
 		p.spec.DNSPolicy = corev1.DNSNone
-	default:
-		config.Nameservers = config.Nameservers[:min(len(config.Nameservers), maxNameservers-1)]
-		p.about(p.members[0].Name).warn("dns", "the cluster's DNS is asked first, so that the names of services resolve",
-			"name the servers in the cluster's setting dns-forward, or in the node's dns-upstream")
 	}
 	if len(config.Nameservers)+len(config.Searches)+len(config.Options) > 0 {
 		p.spec.DNSConfig = config
 	}
 }
 
-func (p *pod) setHosts() {
+// setHosts applies extra_hosts. It returns the names for host-gateway, whose address only the node knows.
+func (p *pod) setHosts() (gateway []string) {
 	hosts := map[string][]string{}
 	for _, s := range p.members {
 		r := p.about(s.Name)
 		for _, host := range sortedKeys(s.ExtraHosts) {
 			for _, text := range s.ExtraHosts[host] {
-				if text == "host-gateway" && p.opts.NodeAddress == "" {
-					r.warn("extra_hosts", host+" is left out, because the node's address is unknown", "replace host-gateway by the address")
+				if text == "host-gateway" && projects.IsHostname(host) {
+					gateway = append(gateway, host)
 					continue
 				}
-				address, err := netip.ParseAddr(strings.Replace(text, "host-gateway", p.opts.NodeAddress, 1))
+				address, err := netip.ParseAddr(text)
 				name := strings.ToLower(host)
 				if err != nil || len(validation.IsDNS1123Subdomain(name)) > 0 {
 					r.refuse("extra_hosts", fmt.Sprintf("%q is no host name with an IP address", host+"="+text), "correct it")
@@ -155,4 +174,5 @@ func (p *pod) setHosts() {
 	for _, address := range sortedKeys(hosts) {
 		p.spec.HostAliases = append(p.spec.HostAliases, corev1.HostAlias{IP: address, Hostnames: hosts[address]})
 	}
+	return gateway
 }

@@ -23,7 +23,7 @@ import (
 )
 
 func goldenOptions() Options {
-	return Options{Node: "n1", NodeAddress: "192.0.2.1", Images: map[string]Image{
+	return Options{Node: "n1", Images: map[string]Image{
 		"example.com/shop:2": {
 			ID: "sha256:1", Ports: []string{"80/tcp"}, Volumes: []string{"/var/cache/shop"},
 			Users:  map[string]User{"shop": {UID: 70, GID: 71}},

@@ -16,27 +16,21 @@ import (
 	"github.com/wherry-project/wherry/internal/cli/compose/names"
 )
 
-const (
-	// sharedPrefix begins the names of the namespaces of shared networks.
-	sharedPrefix = "compose-network-"
-	// The labels of a network's members begin with these prefixes.
-	networkLabel = "compose.wherry.dev/network."
-	sharedLabel  = "compose.wherry.dev/shared."
-)
-
 // network is a pod label, and a policy that admits the pods with the label.
 type network struct {
 	// key is the network's key in the file.
 	key, name string
+	// dockerName is the name that Docker would give the network.
+	dockerName string
 	// shared means that other projects can join the network.
 	shared, internal bool
 }
 
 func (n network) label() string {
 	if n.shared {
-		return sharedLabel + n.name
+		return projects.SharedLabelPrefix + n.name
 	}
-	return networkLabel + n.name
+	return projects.NetworkLabelPrefix + n.name
 }
 
 func (n network) members() *metav1.LabelSelector {
@@ -72,15 +66,15 @@ func (w *networks) of(s types.ServiceConfig) []network {
 	case joins || mode == "host" || mode == "none":
 		return nil
 	case mode == "bridge", mode == "default", mode == "" && len(s.Networks) == 0:
-		return []network{{name: names.Hashed("bridge", "network_mode")}}
+		return []network{{name: names.Hashed("bridge", "network_mode"), dockerName: "bridge"}}
 	case mode != "":
-		return []network{{name: names.Distinct(mode), shared: true}}
+		return []network{{name: names.Distinct(mode), dockerName: mode, shared: true}}
 	}
 	var out []network
 	for _, key := range sortedKeys(s.Networks) {
 		config := w.project.Networks[key]
 		w.used.Networks[key] = config
-		n := network{key: key, name: names.Distinct(key), internal: config.Internal}
+		n := network{key: key, name: names.Distinct(key), dockerName: config.Name, internal: config.Internal}
 		if bool(config.External) || config.Name != w.project.Name+"_"+key {
 			n.name = names.Distinct(config.Name)
 			n.shared = true
@@ -139,18 +133,13 @@ func (w *networks) connect(p *pod) {
 		ObjectMeta: p.objectMeta(p.name),
 		Spec:       corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Selector: p.selector(), PublishNotReadyAddresses: true},
 	}
-	p.setAliases(service, sortedKeys(owner.Networks))
+	p.setNames(service, list)
 	p.support = append(p.support, service)
-	var searches []string
 	var peers []networkingv1.NetworkPolicyPeer
 	for _, n := range list {
 		w.create(n)
 		p.template.Labels[n.label()] = "true"
 		peers = append(peers, n.peer())
-		if domain := sharedPrefix + n.name + ".svc." + w.opts.ClusterDomain; n.shared && !slices.Contains(searches, domain) {
-			searches = append(searches, domain)
-			p.announce(n)
-		}
 	}
 	p.isolated = !p.spec.HostNetwork && !slices.ContainsFunc(list, func(n network) bool { return !n.internal })
 	if p.isolated {
@@ -165,9 +154,8 @@ func (w *networks) connect(p *pod) {
 	if owner.NetworkMode == "none" {
 		p.about(owner.Name).warn("network_mode", "the service can still reach its node and the DNS", "")
 	}
-	p.setHostname()
-	p.setResolver(searches)
-	p.setHosts()
+	p.describeContainer()
+	p.setResolver()
 }
 
 func policy(meta metav1.ObjectMeta, spec networkingv1.NetworkPolicySpec) *networkingv1.NetworkPolicy {
@@ -192,30 +180,10 @@ func (w *networks) create(n network) {
 	name := "network-" + n.name
 	if n.shared {
 		name = "shared-network-" + n.name
-		w.out.SharedNamespaces = append(w.out.SharedNamespaces, &corev1.Namespace{
-			TypeMeta:   core("Namespace"),
-			ObjectMeta: metav1.ObjectMeta{Name: sharedPrefix + n.name, Labels: map[string]string{projects.SharedNetworkLabel: "true"}},
-		})
+		w.out.SharesNetworks = true
 	}
 	w.out.Networks = append(w.out.Networks, policy(w.meta(name), networkingv1.NetworkPolicySpec{
 		PodSelector: *n.members(),
 		Ingress:     []networkingv1.NetworkPolicyIngressRule{{From: []networkingv1.NetworkPolicyPeer{n.peer()}}},
 	}))
-}
-
-// announce makes the pod's names resolve in a shared network. The Service's name is unique among projects.
-func (p *pod) announce(n network) {
-	namespace := p.opts.Namespace
-	service := &corev1.Service{
-		TypeMeta:   core("Service"),
-		ObjectMeta: p.objectMeta(names.Hashed(namespace+"-"+p.name, namespace, p.name)),
-		Spec: corev1.ServiceSpec{
-			Type:         corev1.ServiceTypeExternalName,
-			ExternalName: p.name + "." + namespace + ".svc." + p.opts.ClusterDomain,
-		},
-	}
-	service.Namespace = sharedPrefix + n.name
-	service.Labels[projects.OwnerLabel] = namespace
-	p.setAliases(service, []string{n.key})
-	p.support = append(p.support, service)
 }

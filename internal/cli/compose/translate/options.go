@@ -12,8 +12,8 @@ import (
 type Options struct {
 	// Namespace defaults to Namespace(project's name).
 	Namespace string
-	// Node is the node of all pods. Its address is that of `host-gateway`, and its architecture is checked against `platform`.
-	Node, NodeAddress, Architecture string
+	// Node is the node of all pods. Its architecture is checked against `platform`.
+	Node, Architecture string
 	// Local means that the project's directory is on that node.
 	Local bool
 	// Replicated lets the project survive its node (--replicated): claims are replicated, load balancers publish the ports, and

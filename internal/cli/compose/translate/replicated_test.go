@@ -15,7 +15,6 @@ import (
 func replicatedOptions() Options {
 	f := withImage()
 	f.Node = "n1"
-	f.NodeAddress = "192.0.2.1"
 	f.Local = true
 	f.Replicated = true
 	return f
@@ -33,7 +32,7 @@ func TestReplicatedFindings(t *testing.T) {
 		{"ports: ['80:80'], scale: 2", "", ""},
 		{"network_mode: host", "", "a.network_mode"},
 		{"devices: [/dev/dri]", "", "a.devices"},
-		{"extra_hosts: ['h:host-gateway']", "", "a.extra_hosts"},
+		{"extra_hosts: ['h:host-gateway']", "", ""},
 	} {
 		r := Project(load(t, fmt.Sprintf(`
 services: {a: {image: i, %s}}

@@ -25,9 +25,8 @@ type Result struct {
 
 	// Namespace has projects.ProjectLabel, which the policies of shared networks require.
 	Namespace *corev1.Namespace
-	// SharedNamespaces has a namespace for each network that other projects can join. They belong to no project: create
-	// them if they are missing, and refuse an existing one without projects.SharedNetworkLabel.
-	SharedNamespaces []*corev1.Namespace
+	// SharesNetworks means that a service is in a network that other projects can join.
+	SharesNetworks bool
 	// Networks has the NetworkPolicies of the networks. Write them before any workload.
 	Networks []Object
 	Claims   []Claim
@@ -46,8 +45,7 @@ type Workload struct {
 	// Object is an *appsv1.Deployment or a *batchv1.Job. A container may list one containerPort with several host ports,
 	// which server-side apply rejects: write such an object by create and update.
 	Object Object
-	// Support has the Secrets, NetworkPolicies, Services and Ingresses of the workload. Write them before Object. The Services
-	// with projects.OwnerLabel are in SharedNamespaces.
+	// Support has the Secrets, NetworkPolicies, Services and Ingresses of the workload. Write them before Object.
 	Support  []Object
 	Services []Service
 	// DependsOn lists the services of earlier workloads for which the caller must wait.
@@ -129,9 +127,6 @@ func (r *Result) Find(service string) (Workload, Service, bool) {
 // Objects returns all objects but the external claims, in an order in which they can be applied.
 func (r *Result) Objects() []Object {
 	all := []Object{r.Namespace}
-	for _, n := range r.SharedNamespaces {
-		all = append(all, n)
-	}
 	all = append(all, r.Networks...)
 	for _, c := range r.Claims {
 		if !c.External {

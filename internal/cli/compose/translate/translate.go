@@ -55,9 +55,6 @@ type translation struct {
 func Project(p *project.Project, f Options) *Result {
 	f.Namespace = cmp.Or(f.Namespace, Namespace(p.Name))
 	f.ClusterDomain = cmp.Or(f.ClusterDomain, "cluster.local")
-	if f.Replicated {
-		f.NodeAddress = "" // a pod that has moved would still use it
-	}
 	t := &translation{
 		project:  p,
 		opts:     f,
@@ -124,8 +121,8 @@ func (r reporter) warn(key, problem, remedy string) {
 
 func (t *translation) makeNamespace() {
 	name := t.opts.Namespace
-	if len(validation.IsDNS1123Label(name)) > 0 || strings.HasPrefix(name, sharedPrefix) {
-		t.about("").refuse("name", "the namespace "+name+" is invalid or reserved", "choose another name with -p")
+	if len(validation.IsDNS1123Label(name)) > 0 {
+		t.about("").refuse("name", "the namespace "+name+" is invalid", "choose another name with -p")
 	}
 	t.out.Namespace = &corev1.Namespace{TypeMeta: core("Namespace"), ObjectMeta: t.meta(name)}
 	t.out.Namespace.Namespace = ""

@@ -84,7 +84,7 @@ func TestFindings(t *testing.T) {
 		{"annotations: {pre.hook.backup.wherry.dev/command: dump}", "platform: linux/arm64/v8", "b.platform", ""},
 		{"restart: sometimes", "userns_mode: keep-id", "a.restart b.userns_mode", ""},
 		{"post_start: [{command: x, user: root}]", "user: '1', pre_stop: [{command: x, user: root}]", "b.pre_stop.user", ""},
-		{"pre_start: [{command: x, pid: host}]", "dns: [192.0.2.1]", "a.pre_start.pid", "b.dns"},
+		{"pre_start: [{command: x, pid: host}]", "dns: [192.0.2.1]", "a.pre_start.pid", ""},
 		{"networks: {default: {ipv4_address: 10.0.0.2}}", "command: 10.0.0.20", "", "a.networks.default.ipv4_address"},
 		{"networks: {default: {ipv4_address: 10.0.0.2}}", "environment: [A=10.0.0.2:53]",
 			"a.networks.default.ipv4_address", "a.networks.default.ipv4_address"},
@@ -92,7 +92,7 @@ func TestFindings(t *testing.T) {
 			"", "a.env_file b.depends_on"},
 		{"secrets: [outside]", "", "a.secrets", "a.secrets"},
 		{"secrets: [missing]", "secrets: [unset]", "a.secrets b.secrets", ""},
-		{"volumes: ['cifs:/a']", "extra_hosts: ['h:host-gateway']", ".volumes.cifs.driver_opts", "b.extra_hosts"},
+		{"volumes: ['cifs:/a']", "extra_hosts: ['h:host-gateway']", ".volumes.cifs.driver_opts", ""},
 	} {
 		r := Project(load(t, fmt.Sprintf(`
 services: {a: {image: i, %s}, b: {image: i, %s}}
@@ -241,24 +241,21 @@ services:
   a_b: {image: i, labels: {"traefik.http.routers./.rule": 'Host("a")'}, expose: [80]}
   a.b: {image: i, secrets: [{source: .., target: ../../etc/x}], environment: {..a: b}}
   a-b: {image: i, container_name: a-b-http, labels: {"traefik.http.routers._.rule": 'Host("b")'}, expose: [80]}
-  `+long+`: {image: i, networks: {sys: {aliases: ["db,second", db.victim.svc]}}}
+  `+long+`: {image: i, networks: {sys: {aliases: ["db,second"]}}}
 volumes: {up: {name: ../../victim/data}, a_b: , a-b: }
 networks: {sys: {name: ../kube-system}}
 secrets: {..: {file: ./..s}}`, "..s", "s")
 	r := Project(p, withImage())
 	create(t, r) // all names are valid and differ
 	for _, o := range r.Objects()[1:] {
-		if ns := o.GetNamespace(); ns != "p" && !strings.HasPrefix(ns+o.GetName(), sharedPrefix) {
+		if ns := o.GetNamespace(); ns != "p" {
 			t.Errorf("%s is in the namespace %q", o.GetName(), ns)
 		}
 	}
-	if text := manifests(t, r); strings.Contains(text, "second") || strings.Contains(text, "victim.svc") {
+	if text := manifests(t, r); strings.Contains(text, "second") {
 		t.Errorf("an invalid alias is served:\n%s", text)
 	}
 	if !slices.Contains(r.Mounts, Mount{Service: "..", Target: "/host", Source: "/", Place: OnNode, HostPath: "/"}) || len(r.Claims) != 4 {
 		t.Errorf("got the mounts %+v, want / and four claims", r.Mounts)
-	}
-	if r := Project(p, Options{Namespace: sharedPrefix + "proxy"}); keysOf(r.Refusals) != ".name" {
-		t.Errorf("a project in the namespace of a shared network: got the refusals %v", r.Refusals)
 	}
 }
