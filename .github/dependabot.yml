@@ -43,7 +43,7 @@ updates:
 
   # These modules are updated by hand, with the version of Kubernetes. The limit leaves them only security updates.
   - package-ecosystem: gomod
-    directories: [/e2e/operator, /tools/conformance, /tools/gateway, /tools/metricsserver, /tools/sampleapi]
+    directories: [/e2e/operator, /tools/conformance, /tools/gateway, /tools/metricsserver, /tools/sampleapi, /tools/tailscale]
     schedule:
       interval: monthly
     open-pull-requests-limit: 0

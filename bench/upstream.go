@@ -18,6 +18,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/hostguard"
 )
 
 // upstreamPrograms lists what the directory of -kubernetes must contain. The last three are CNI plug-ins.
@@ -34,22 +36,6 @@ func kubeletSysctls() map[string]string {
 		"kernel/keys/root_maxkeys": "1000000", "kernel/keys/root_maxbytes": "25000000",
 	}
 }
-
-// guardScript makes the machine's own settings read-only in a host, and shows the values of its arguments, NAME=VALUE, in their place.
-const guardScript = `set -eu
-test "$(tr '\0' '\n' </proc/1/cmdline | head -n 1)" = wherry-testbed-host
-for dir in /proc/sys/vm /proc/sys/kernel /sys/module; do
-	mount --rbind $dir $dir
-	mount -o remount,bind,ro $dir
-done
-test ! -w /proc/sys/vm/overcommit_memory -a ! -w /proc/sys/kernel/panic
-for setting; do
-	file=$(mktemp -p /run)
-	echo "${setting#*=}" >"$file"
-	mount --bind "$file" "/proc/sys/${setting%=*}"
-done
-ip route replace default dev eth0
-echo 1 >/proc/sys/net/ipv4/ip_forward`
 
 // recordSysctls reads the machine's values of kubeletSysctls. The returned function fails if they have changed.
 func recordSysctls() (check func() error, err error) {
@@ -149,11 +135,7 @@ const upstreamAbout = "Kubernetes has its rate limits raised to 5,000 requests a
 
 // startUpstream starts Kubernetes from the programs in dir. Each program waits for what it needs, since it would back off otherwise.
 func (s *system) startUpstream(ctx context.Context, dir string) {
-	guard := []string{"sh", "-c", guardScript, "guard"}
-	for name, value := range kubeletSysctls() {
-		guard = append(guard, name+"="+value)
-	}
-	s.exec(ctx, guard...)
+	s.exec(ctx, hostguard.Command(kubeletSysctls())...)
 	if ctx.Err() != nil {
 		return
 	}

@@ -31,7 +31,8 @@ healing    |                             | on a quiet machine: an address moves 
 members    | RUN=^TestMembers            | a member with lead: last over ten kills of the leader; a standby takes over, and its voter returns
 backup     | RUN=^TestOffsite            | PostgreSQL to S3 and back to blank machines; faults during backups and restores; each way back; a move; RUN=TestSpeed measures
 snapshots  | RUN=                        | snapshots of PostgreSQL under load on ext4 and XFS; lost states and nodes; the snapshot tests of Kubernetes
-compose    | RUN=^TestCompose            | Compose files: PostgreSQL over reboots and restores, killed commands, networks; the speed of up
+compose    | RUN=^TestCompose            | Compose files: PostgreSQL over reboots and restores, killed commands, networks, nginx, Tailscale; the speed of up
+docker     | RECORD= RUN=                | the same scenarios under the engine of Docker and under Wherry: see docs/compose-differences.md
 status     | RUN=                        | alerts over a power cut and a change of leader; remedies for volumes; the web page in Chromium
 network    | LENGTH=300 PODS=1000        | endpoints that change under traffic; pods whose first packet is forbidden
 acme       |                             | certificates from pebble, by HTTP-01 and by DNS-01 with Knot
@@ -185,7 +186,16 @@ suite_snapshots() {
 
 suite_compose() {
 	$MAKE deps-test helpers .cache/programs.tar.gz
+	[[ ! TestComposeTailscale =~ $RUN ]] || $MAKE .cache/tools/containerboot
 	gotest 60m "$RUN" ./e2e/{shared,suites}
+}
+
+# RUN selects projects of e2e/judge/scenarios. RECORD=1 writes the answers.
+suite_docker() {
+	$MAKE deps-test helpers
+	scripts/docker.sh "$cache/docker"
+	WHERRY_UPDATE=$RECORD WHERRY_DOCKER=$cache/docker gotest 30m "^TestDockerAnswers\$/($RUN)" ./e2e/suites
+	WHERRY_UPDATE=$RECORD gotest 30m "^TestLikeDocker\$/($RUN)" ./e2e/isolated
 }
 
 suite_status() {

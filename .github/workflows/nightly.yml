@@ -35,6 +35,7 @@ jobs:
         suite: ${{ fromJSON(needs.list.outputs.suites) }}
         exclude:
           - suite: vagrant # Ubuntu 24.04 has no package of Vagrant
+          - suite: docker # the recorded answers are those of Debian 12's engine
           - suite: replicas # too long for one job
         include:
           - {suite: seeds, seed: '${{ github.run_id }}'} # new seeds every night

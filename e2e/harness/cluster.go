@@ -53,6 +53,9 @@ func NewBedWith(t *testing.T, o testbed.Options) *testbed.Testbed {
 	if bed, err = up(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
+	if o.HostsOnly {
+		return bed
+	}
 	// Pods are refused until a controller has created their service account.
 	(&Cluster{T: t, Bed: bed}).Soon(testbed.Client, "", "wherry", "get", "serviceaccount", "default")
 	return bed

@@ -1,0 +1,25 @@
+#!/usr/bin/env bash
+# Unpacks Debian's Docker engine and conda-forge's docker-compose for `make suite NAME=docker`. It installs and starts nothing.
+#
+# usage: scripts/docker.sh DIRECTORY
+set -euo pipefail
+out=$(realpath -m "${1:?usage: scripts/docker.sh DIRECTORY}")
+[[ ! -e $out/usr/bin/docker-compose ]] || exit 0
+
+if ! command -v micromamba >/dev/null; then
+	echo "install micromamba first: it downloads docker-compose, of which Debian 12 has only version 1" >&2
+	exit 1
+fi
+dir=$(mktemp -d)
+trap 'rm -rf "$dir"' EXIT
+mkdir -p "$out" "$dir/state" "$dir/cache"
+cd "$dir"
+apt=(apt-get -qq -o Dir::State="$dir/state" -o Dir::State::status=/dev/null -o Dir::Cache="$dir/cache"
+	-o APT::Sandbox::User=root -o APT::Update::Error-Mode=any -o Acquire::Retries=5)
+"${apt[@]}" update
+"${apt[@]}" download docker.io containerd runc tini
+for package in *.deb; do
+	dpkg -x "$package" "$out"
+done
+micromamba create --quiet --yes --prefix "$dir/compose" --channel conda-forge docker-compose=5.5.1
+install "$dir/compose/bin/docker-compose" "$out/usr/bin/"
