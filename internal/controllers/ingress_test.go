@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/controllers"
@@ -409,5 +410,31 @@ func TestIngressdObjectsReturn(t *testing.T) {
 					fmt.Sprint(pin.LoadBalancerIP, pin.LoadBalancerSourceRanges))
 			}
 		}
+	})
+}
+
+func TestIngressIsAdmittedToRoutedPortsOfProjects(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		admitted := func() (text string) {
+			pass(time.Second)
+			for _, p := range list[*networkingv1.NetworkPolicy](c, view.Policies, "default") {
+				for _, port := range p.Spec.Ingress[0].Ports {
+					text += p.Spec.PodSelector.MatchLabels[projects.ServiceLabel] + ":" + port.Port.String()
+				}
+			}
+			return text
+		}
+		c.make(&corev1.Service{}, `{metadata: {name: web, namespace: default}, spec: {selector: {`+projects.ServiceLabel+`: wiki},
+			ports: [{name: a, port: 80, targetPort: 3000}, {name: b, port: 22}]}}`)
+		c.ingress("web", "wherry")
+		is(t, "outside a project", admitted(), "")
+		change(c, "namespaces", "", "default", func(n *corev1.Namespace) { n.Labels[projects.ProjectLabel] = "p" })
+		is(t, "in a project", admitted(), "wiki:3000")
+		change(c, "services", "default", "web", func(s *corev1.Service) { s.Spec.Ports[0].TargetPort.IntVal = 3001 })
+		is(t, "with another port", admitted(), "wiki:3001")
+		change(c, view.Policies, "default", "web.wherry-ingress", func(p *networkingv1.NetworkPolicy) { p.Spec.Ingress[0].Ports = nil })
+		is(t, "after an edit", admitted(), "wiki:3001")
+		c.deleteIngress("web")
+		is(t, "without the Ingress", admitted(), "")
 	})
 }

@@ -67,6 +67,13 @@ func networkScenarios() []scenario {
 			after: applying(deployment("app", "image: good", "")),
 		},
 		{
+			name:    "a policy shuts the ingress out",
+			want:    "ingress default/web: BlockedByPolicy",
+			says:    "NetworkPolicy default/deny",
+			prepare: applying(ingress("name: web", "web", "")),
+			cause:   applying(`{kind: NetworkPolicy, metadata: {name: deny}, spec: {podSelector: {}}}`),
+		},
+		{
 			name:    "a canary is promoted",
 			want:    "ingress default/next: InvalidIngress",
 			says:    "it has the main route's backend",

@@ -182,6 +182,9 @@ type ExternalAuth struct {
 	Method string `json:"method,omitempty"`
 	// SignIn is the URL to which a client is redirected after 401.
 	SignIn string `json:"signIn,omitempty"`
+	// Forward gives the client any status from 300 up, with its Location, instead of 500. The client never gets the answer's body,
+	// because URL may lead to any machine of the network.
+	Forward bool `json:"forward,omitempty"`
 	// ResponseHeaders are removed from the client's request, and copied into it from the server's answer.
 	ResponseHeaders []string `json:"responseHeaders,omitempty"`
 	// Check, if set, replaces URL, Addresses, Method and SignIn.

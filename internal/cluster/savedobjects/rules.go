@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -66,6 +67,10 @@ func derived(o *unstructured.Unstructured) bool {
 		return owner != nil || ended
 	case "PersistentVolumeClaim", "ResourceClaim.resource.k8s.io":
 		return owner != nil && owner.Kind == "Pod"
+	case "NetworkPolicy.networking.k8s.io":
+		if o.GetLabels()[projects.IngressPolicyLabel] != "" {
+			return true
+		}
 	case "Service":
 		// The cluster deletes a Gateway's Service that comes before its Gateway, and must choose the pod ports itself.
 		madeByCluster := owner != nil || o.GetNamespace() == routing.Namespace

@@ -1,5 +1,6 @@
 // Package ingress runs ingressd while an Ingress or a Gateway needs it. It also maintains the classes, the Gateways' Services, the
-// record of which namespace owns which host, and the statuses and Events of Ingresses, Gateways and routes.
+// record of which namespace owns which host, the policies that admit ingressd to Compose services, and the
+// statuses and Events of Ingresses, Gateways and routes.
 package ingress
 
 import (
@@ -39,6 +40,7 @@ var Identity = reconcile.NewIdentity("wherry-ingress").
 	Allow("create", "networking.k8s.io", "ingressclasses").
 	Allow("delete", "networking.k8s.io", "ingressclasses", ingresses.Class).
 	Allow("update", "networking.k8s.io", "ingresses/status").
+	Allow("create update delete", "networking.k8s.io", "networkpolicies").
 	Allow("update delete escalate", rbacv1.GroupName, "clusterroles", viewRole, editRole, adminRole).
 	Allow("create", gatewayv1.GroupName, "gatewayclasses").
 	Allow("delete", gatewayv1.GroupName, "gatewayclasses", routing.GatewayClass).
@@ -139,7 +141,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 			return 0, err
 		}
 		ofGateways := c.statusTasks(s, slices.Concat(result.Statuses(), abandonedStatuses(s)))
-		c.tasks.replace(slices.Concat(aliases, ofGateways, statuses), s.Revision())
+		c.tasks.replace(slices.Concat(c.policyTasks(s, result.Connections), aliases, ofGateways, statuses), s.Revision())
 	}
 	unwritten, workloadErr := c.workload(ctx, s, set, result, &next)
 	failed := errors.Join(unrecorded, classErr, workloadErr, c.class(ctx, s, set.Ingress.Enabled), c.userRoles(ctx, s, set.Ingress.Enabled))

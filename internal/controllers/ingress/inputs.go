@@ -80,6 +80,8 @@ func concerns(e store.Event, s *store.Snapshot) bool {
 			decode[corev1.Node](s, e.New).Status.NodeInfo.KubeletVersion
 	case definitions:
 		return strings.HasSuffix(key.Name, "."+gatewayv1.GroupName)
+	case view.Policies:
+		return strings.HasSuffix(key.Name, policySuffix)
 	case gateways.Classes:
 		return e.Old == nil || e.New == nil
 	case "services":

@@ -76,7 +76,7 @@ const (
 	// aspectWorking is whether the object works at all. It is the default.
 	aspectWorking Aspect = ""
 
-	// Of machines. Ingresses have a config too.
+	// Of machines. Ingresses have a config and a network too.
 	aspectClock     Aspect = "clock"
 	aspectConfig    Aspect = "config"
 	aspectCordon    Aspect = "cordon"

@@ -55,6 +55,7 @@ func checkIngresses(s *search) {
 		checkBackends(s, key, backendServices(ing))
 		checkIngressAddress(s, key, ing, ours, entry)
 	}
+	checkPolicies(s, compiled.Connections)
 	checkCertificates(s, compiled.Config)
 }
 

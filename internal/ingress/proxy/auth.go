@@ -137,6 +137,9 @@ func (a *authenticator) askAuthServer() bool {
 			return a.res.refuse(http.StatusInternalServerError, err)
 		}
 		return a.res.redirect(http.StatusFound, location)
+	case a.sel.route.ExternalAuth.Forward && status >= http.StatusMultipleChoices:
+		a.res.Header()["Location"] = res.Header["Location"]
+		fallthrough
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
 		a.res.Header()["Www-Authenticate"] = res.Header["Www-Authenticate"]
 		return a.res.refuse(status, errors.New("refused by external authentication"))

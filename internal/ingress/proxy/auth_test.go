@@ -48,10 +48,12 @@ func TestExternalAuth(t *testing.T) {
 		web := b.echo("web")
 		auth := routing.ExternalAuth{URL: "http://" + server + "/check?m=$request_method"}
 		auth.ResponseHeaders = []string{"remote-user", "Remote-Groups"}
-		signIn, ownWayBack := auth, auth
+		signIn, ownWayBack, forward := auth, auth, auth
+		forward.Forward = true
 		signIn.SignIn, ownWayBack.SignIn = "https://$host/start?a=b", "https://login.test/?rd=$escaped_request_uri"
 		b.apply(
 			&routing.Route{Path: "/sign", ExternalAuth: &signIn, Target: web},
+			&routing.Route{Path: "/forward", ExternalAuth: &forward, Target: web},
 			&routing.Route{Path: "/own", ExternalAuth: &ownWayBack, Target: web},
 			&routing.Route{ExternalAuth: &auth, Target: web},
 		)
@@ -74,6 +76,10 @@ func TestExternalAuth(t *testing.T) {
 			{"/", "401", "401", "WWW-Authenticate", "Bearer"},
 			{"/", "302", "500", "Location", ""},
 			{"/", "404", "500", "Location", ""},
+			{"/forward", "302", "302", "Location", "/next"},
+			{"/forward", "303", "303", "Set-Cookie", "session=1"},
+			{"/forward", "401", "401", "WWW-Authenticate", "Bearer"},
+			{"/forward", "404", "404", "Remote-User", ""},
 			{"/sign", "403", "403", "Set-Cookie", "session=1"},
 			{"/sign?a&b", "401", "302", "Location", "https://a.test/start?a=b&rd=http%3A%2F%2Fa.test%2Fsign%3Fa%26b"},
 			{"/own", "401", "302", "Location", "https://login.test/?rd=%2Fown"},

@@ -27,6 +27,8 @@ const (
 	shareHosts = wherry + "share-hosts-with"
 	// canaryBySource is the annotation by which a canary Ingress lists the networks whose requests it gets.
 	canaryBySource = wherry + "canary-by-source-range"
+	// authForward is the annotation by which clients get the redirects and refusals of auth-url, as with Traefik's forwardAuth.
+	authForward = wherry + "auth-forward"
 )
 
 // options has the values of an Ingress's annotations.
@@ -44,6 +46,7 @@ type options struct {
 	external                     routing.ExternalAuth
 	authAtHost                   bool                 // the request's host is part of the address of the external authentication
 	authService                  types.NamespacedName // what auth-url may name
+	authPort                     int
 	permanent, temporal          routing.Redirect
 	sticky                       bool
 	forTraefik                   bool // by its class or its annotations
@@ -86,6 +89,7 @@ var supported = map[string]struct {
 	nginx + "auth-signin":           {closed, func(o *options, v string) error { return link(&o.external.SignIn, v) }},
 	nginx + "auth-response-headers": {closed, readResponseHeaders},
 	nginx + "auth-snippet":          {closed, readAuthSnippet},
+	authForward:                     {closed, func(o *options, v string) error { return boolean(&o.external.Forward, v) }},
 
 	nginx + "ssl-redirect":            {ignored, func(o *options, v string) error { return boolean(&o.sslRedirect, v) }},
 	nginx + "force-ssl-redirect":      {closed, readHTTPSOnly},
@@ -135,7 +139,7 @@ func appliesToRoute(kind, key string) bool {
 		return false
 	}
 	forRequests := []string{nginx + "proxy-body-size", nginx + "force-ssl-redirect", traefik + "router.tls", traefik + "router.entrypoints"}
-	return strings.HasPrefix(key, nginx+"auth-") || slices.Contains(forRequests, key)
+	return strings.HasPrefix(key, nginx+"auth-") || key == authForward || slices.Contains(forRequests, key)
 }
 
 // The annotations that are not supported are sorted by these expressions.
@@ -263,7 +267,7 @@ func (in *ingress) combineAuth(key string) error {
 		in.route.ExternalAuth = &in.external
 	}
 	in.authSecret = strings.TrimPrefix(in.authSecret, in.Namespace+"/")
-	expectsAuthServer := in.external.SignIn != "" || in.external.Method != "" || len(in.external.ResponseHeaders) > 0
+	expectsAuthServer := in.external.SignIn != "" || in.external.Method != "" || len(in.external.ResponseHeaders) > 0 || in.external.Forward
 	// Incomplete authentication closes the routes: ignoring it would publish what its author takes for protected.
 	switch {
 	case strings.Contains(in.authSecret, "/"):

@@ -22,6 +22,7 @@ type authResolver struct {
 	secrets            secretReader
 	authFiles, authMap *memo.Table[passwords]
 	problems           *problemLog
+	connections        *connectionSet
 }
 
 // sharedRoute returns what the routes of an Ingress have in common, and the size that this adds to each route.
@@ -74,13 +75,18 @@ func (a *authResolver) addAuthService(in *ingress, r *routing.Route) int {
 		return 0
 	}
 	shared := svc.Namespace == in.Namespace || lists(items(svc.Annotations[shareAuth]), in.Namespace)
-	if !shared && slices.ContainsFunc(a.objects.Policies(svc.Namespace), limitsIngress) {
+	if !shared && !offeredToProject(a.objects, svc, in) && slices.ContainsFunc(a.objects.Policies(svc.Namespace), limitsIngress) {
 		r.Unavailable = "auth-url names the Service " + in.authService.String() + ", whose namespace has a NetworkPolicy"
 		if !in.isCanary {
 			a.problems.outage(in, reasonAuthServer, "%s, so %s; have that Service annotated with %s: %s",
 				r.Unavailable, in.outageText(), shareAuth, in.Namespace)
 		}
 		return 0
+	}
+	if svc.Spec.ClusterIP == corev1.ClusterIPNone { // the name leads straight to the pods
+		a.connections.add(in, svc, corev1.ServicePort{Port: int32(in.authPort)})
+	} else if port, found := servicePort(svc, networkingv1.ServiceBackendPort{Number: int32(in.authPort)}); found {
+		a.connections.add(in, svc, port)
 	}
 	auth := *r.ExternalAuth
 	auth.Addresses = addressesOf(a.objects, svc)

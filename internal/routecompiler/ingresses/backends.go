@@ -43,6 +43,7 @@ type backendSet struct {
 	services      *memo.Table[*serviceOptions]
 	budget        *budget
 	problems      *problemLog
+	connections   *connectionSet
 
 	byRef map[backendRef]backend
 	byKey map[string]*routing.Backend // Config.Backends
@@ -82,6 +83,10 @@ func (s *backendSet) resolve(ref backendRef) backend {
 	case external && port.Port != 0:
 		number := cmp.Or(port.TargetPort.IntVal, port.Port)
 		list = []string{net.JoinHostPort(svc.Spec.ExternalName, strconv.Itoa(int(number)))}
+	case hasAllPorts(svc) && port.Port != 0:
+		list = endpoints(svc, "", withPort(s.objects.Slices(ref.namespace, ref.Name), port.Port))
+	case hasAllPorts(svc):
+		return backend{key: key, fault: "the Service " + ref.Name + " has no names for its ports", remedy: "name the port by its number"}
 	case !found:
 		return backend{key: key, fault: fmt.Sprintf("the Service %s has no TCP port %s", ref.Name, portName),
 			remedy: "name a port of the Service, not of its pods"}

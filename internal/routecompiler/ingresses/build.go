@@ -28,6 +28,7 @@ type build struct {
 	// Each part points only to parts above it.
 	budget       budget
 	problems     problemLog
+	connections  connectionSet
 	owners       hostOwners
 	auth         authResolver
 	backends     backendSet
@@ -48,13 +49,22 @@ func (c *Compiler) newBuild(in inputs, limit int) *build {
 	b.budget = budget{sizes: map[string]int{}, limit: limit}
 	b.problems = problemLog{byIngress: map[*ingress]findings{}}
 	b.owners = hostOwners{budget: &b.budget, problems: &b.problems, hosts: make(map[string]*host, n)}
-	b.auth = authResolver{objects: in.objects, secrets: secrets, authFiles: &c.authFiles, authMap: &c.authMap, problems: &b.problems}
+	b.connections = connectionSet{objects: in.objects, known: make(map[Connection]bool, n)}
+	b.auth = authResolver{
+		objects:     in.objects,
+		secrets:     secrets,
+		authFiles:   &c.authFiles,
+		authMap:     &c.authMap,
+		problems:    &b.problems,
+		connections: &b.connections,
+	}
 	b.backends = backendSet{
 		objects:       in.objects,
 		externalNames: in.settings.ExternalNames,
 		services:      &c.services,
 		budget:        &b.budget,
 		problems:      &b.problems,
+		connections:   &b.connections,
 		byRef:         make(map[backendRef]backend, n),
 		byKey:         b.config.Backends,
 	}

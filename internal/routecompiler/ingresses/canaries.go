@@ -121,6 +121,9 @@ func (b *ingressBuilder) attach(in *ingress, own *routing.Route, main entry, ref
 		fault = tooLarge
 		remedy = "remove some"
 	}
+	if fault == "" || reason == ReasonCanaryDown { // the controller does not compile again when endpoints appear
+		b.backends.connections.add(in, target.service, target.port)
+	}
 	if fault != "" {
 		b.problems.add(in, reason, "the canary for %q gets no requests: %s; %s", where, fault, remedy)
 		return

@@ -43,6 +43,8 @@ type Result struct {
 	Owners *corev1.ConfigMap
 	// Problems is sorted by namespace, name, reason and message.
 	Problems []Problem
+	// Connections has the ports of pods that ingressd must reach.
+	Connections []Connection
 
 	// Gateways has the Gateways that need a Service, the oldest first. It is empty if the setting ingress is false.
 	Gateways []gateways.Gateway
@@ -92,6 +94,7 @@ func (c *Compiler) Compile(objects Objects) Result {
 	out.Owners.Data = record
 	out.Config = b.config
 	out.Problems = b.sortedProblems()
+	out.Connections = b.connections.list
 	out.Attachments = b.gateways.attachments
 	for _, g := range in.model.Gateways {
 		if g.NeedsService {

@@ -173,6 +173,9 @@ func (b *ingressBuilder) route(h *host, in *ingress, shared *routing.Route, rule
 		return &r
 	}
 	b.backends.applyService(in, &r, target)
+	if r.Unavailable == "" {
+		b.backends.connections.add(in, target.service, target.port)
+	}
 	return &r
 }
 

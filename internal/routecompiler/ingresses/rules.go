@@ -139,6 +139,9 @@ func (b *gatewayBuilder) reference(r *route, ref gatewayv1.BackendObjectReferenc
 		}
 		return fail(routes.Faultf(gatewayv1.RouteReasonBackendNotFound, "%s, so %s; %s", target.fault, effect, target.remedy))
 	}
+	if len(r.places) > 0 {
+		b.backends.connections.add(r.ingress, target.service, target.port)
+	}
 	w := routing.WeightedBackend{Target: routing.Target{Backend: target.key}}
 	http2 := usesHTTP2(r.routeKind, target.port)
 	if http2 {

@@ -190,6 +190,15 @@ func readAuthURL(o *options, v string) error {
 	case strings.Contains(u.Host, clientsHost):
 		return errors.New("lets the client choose the server, whose name may contain only the variable $host")
 	}
+	o.authPort = 80
+	if u.Scheme == "https" {
+		o.authPort = 443
+	}
+	if u.Port() != "" {
+		if err := integer(&o.authPort, u.Port(), 1, math.MaxUint16); err != nil {
+			return fmt.Errorf("has a port that %w", err)
+		}
+	}
 	o.external.URL = v
 	o.authAtHost = strings.Contains(u.Host, matchedHost)
 	if !o.authAtHost {

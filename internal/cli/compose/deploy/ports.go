@@ -106,7 +106,7 @@ func (p *portCheck) checkServicePorts(ctx context.Context, ports []publishedPort
 			switch {
 			case !port.conflictsWithAny(taken):
 			case s.Namespace == routing.Namespace:
-				p.refusePort(port, "the cluster's ingress", "publish another port, or route requests to the service with Traefik's labels")
+				p.refusePort(port, "the cluster's ingress", "publish another port, or give the service a name with x-wherry-https")
 			default:
 				p.refusePort(port, "Service "+s.Namespace+"/"+s.Name, "publish another port")
 			}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/wherry-project/wherry/internal/base/filter"
+	"github.com/wherry-project/wherry/internal/cli/compose/traefik"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
@@ -14,6 +15,7 @@ type servicePlan struct {
 	site *sitePlan
 
 	domain string
+	offers []traefik.Offer
 	// result has the selected services, and full all services.
 	result, full *translate.Result
 	// existing has the selected workloads that NoRecreate leaves as they are. They are not in result.
@@ -28,6 +30,7 @@ func (p *servicePlan) translate(images map[string]translate.Image, backedUp []st
 	opts.Architecture = p.site.node.Status.NodeInfo.Architecture
 	opts.Local = p.site.local
 	opts.ClusterDomain = p.domain
+	opts.Offers = p.offers
 	opts.Images = images
 	opts.Draft = draft
 	opts.Choices = p.record.Choices

@@ -46,7 +46,7 @@ func serviceKeys() []row {
 			"`container:` must name a container of the project.", "", ""},
 		{works, "ports ports.{target,published,host_ip,protocol,mode,name,app_protocol}",
 			"Host ports. Without a published port, one above 61000 is chosen, and stays the same.", "", ""},
-		{works, "expose", "The default port for Traefik's labels. All ports are open within a network.", "", ""},
+		{works, "expose", "The default port for `x-wherry-https` and Traefik's labels. All ports are open within a network.", "", ""},
 		{works, "volumes volumes.{type,source,target,read_only,consistency,bind,volume,tmpfs,image} volumes_from " +
 			"volumes.bind.{create_host_path,propagation,recursive} volumes.volume.{nocopy,subpath} volumes.tmpfs.size volumes.image.subpath",
 			"Claims, host paths and Secrets. Docker's socket is refused, unless `--without-docker-socket` drops it.", "", ""},

@@ -16,7 +16,7 @@ func closeShadowed(routes []*Route) {
 	protected := slices.DeleteFunc(slices.Clone(routes), func(r *Route) bool { return !r.protected() })
 	for _, p := range protected {
 		for _, r := range routes {
-			alike := len(p.closed) == 0 && slices.Equal(p.allow, r.allow) && slices.Equal(p.Users, r.Users)
+			alike := len(p.closed) == 0 && slices.Equal(p.allow, r.allow) && slices.Equal(p.Users, r.Users) && p.auth == r.auth
 			otherScheme := p.onlyHTTP() && r.onlyHTTPS()
 			traefikAgrees := r.priority > p.priority || otherScheme // Traefik sends these requests to r too
 			if r == p || alike || traefikAgrees {
@@ -98,6 +98,20 @@ const (
 	middlewares = "traefik.ingress.kubernetes.io/router.middlewares"
 )
 
+// HTTPSRoute returns the route that serves all of a host over HTTPS. With tls, the container's port speaks HTTPS too.
+func HTTPSRoute(container, host string, port int32, tls bool) *Route {
+	r := &Route{Container: container, Name: host, Backend: container, Port: port, matches: []match{{host: host, path: "/"}}, https: true}
+	if tls {
+		r.scheme = "https"
+	}
+	return r
+}
+
+// HasHost reports whether the route names a host.
+func (r *Route) HasHost(host string) bool {
+	return slices.ContainsFunc(r.matches, func(m match) bool { return m.host == host })
+}
+
 // Ingress returns the route as an Ingress without a name. service names the Service that has r.Port, and secret the Secret
 // that has r.Users under the key "auth".
 func (r *Route) Ingress(service, secret string) *networkingv1.Ingress {
@@ -107,8 +121,11 @@ func (r *Route) Ingress(service, secret string) *networkingv1.Ingress {
 	}
 	backend := networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{
 		Name: service,
-		Port: networkingv1.ServiceBackendPort{Number: cmp.Or(r.Port, 80)},
+		Port: networkingv1.ServiceBackendPort{Number: r.Port},
 	}}
+	if len(r.closed) > 0 { // no Service has this port, so the route answers 503 even without its annotation
+		backend.Service.Port = networkingv1.ServiceBackendPort{Name: "closed"}
+	}
 	var hosts []string
 	for _, m := range r.matches {
 		path := networkingv1.HTTPIngressPath{Path: m.path, PathType: new(networkingv1.PathTypePrefix), Backend: backend}
@@ -158,6 +175,13 @@ func (r *Route) annotations(secret string) map[string]string {
 	}
 	if r.realm != "" {
 		a[nginx+"auth-realm"] = r.realm
+	}
+	if r.auth.url != "" {
+		a[nginx+"auth-url"] = r.auth.url
+		a["wherry.dev/auth-forward"] = "true"
+	}
+	if r.auth.headers != "" {
+		a[nginx+"auth-response-headers"] = r.auth.headers
 	}
 	switch r.scheme {
 	case "https":

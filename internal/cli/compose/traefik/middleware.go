@@ -17,26 +17,32 @@ func (d *reader) readMiddlewares(r *Route, list []string, budget *int) {
 			return
 		}
 		*budget--
-		o := maps.Clone(d.middlewares[strings.TrimSuffix(strings.ToLower(name), "@docker")])
-		if o == nil {
-			r.close("the labels have no single definition of the middleware %s", name)
+		definition, defined := d.middlewares[strings.TrimSuffix(strings.ToLower(name), "@docker")]
+		if !defined {
+			r.close("no label defines the middleware %s (if another project does, start it, and repeat this command)", name)
 			continue
 		}
+		if definition == nil {
+			r.close("the middleware %s has several definitions, or is private to another project (define it once in this project)", name)
+			continue
+		}
+		o := maps.Clone(definition)
 		chain := o.list("chain.middlewares")
 		d.readMiddlewares(r, chain, budget)
 		if len(chain) > 0 && len(o) == 0 {
 			continue
 		}
-		if supported := len(o) > 0 && readMiddleware(r, o); !supported || len(o) > 0 {
+		if supported := len(o) > 0 && d.readMiddleware(r, o); !supported || len(o) > 0 {
 			r.close("the middleware %s is not supported as it is written", name)
 		}
 	}
 }
 
 // readMiddleware applies the options that it knows and removes them. It reports whether their values are supported.
-func readMiddleware(r *Route, o options) bool {
-	kind, _, _ := strings.Cut(slices.Min(slices.Collect(maps.Keys(o))), ".")
-	switch kind {
+func (d *reader) readMiddleware(r *Route, o options) bool {
+	switch kind := o.kind(); kind {
+	case "forwardauth":
+		return d.readForwardAuth(r, o)
 	case "redirectscheme":
 		r.redirect = true
 		delete(o, kind+".permanent")

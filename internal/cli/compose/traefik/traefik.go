@@ -23,6 +23,10 @@ type Container struct {
 	Ports []int32
 	// Skipped means that the service does not run. Only its middlewares count.
 	Skipped bool
+	// Host is the service's full name in the cluster's DNS. Names has its names in its project, and SharedNames its names in the
+	// networks that it shares with other projects, in lower case. All three are empty if the service does not run.
+	Host               string
+	Names, SharedNames []string
 }
 
 // Route is a router.
@@ -42,6 +46,7 @@ type Route struct {
 	http, https, redirect bool
 	allow                 []string
 	realm                 string
+	auth                  forwardAuth
 	// closed lists why the route answers 503.
 	closed []string
 }
@@ -53,7 +58,9 @@ func (r *Route) close(format string, args ...any) {
 }
 
 // protected reports whether the route refuses some requests.
-func (r *Route) protected() bool { return len(r.closed)+len(r.allow)+len(r.Users) > 0 }
+func (r *Route) protected() bool {
+	return len(r.closed)+len(r.allow)+len(r.Users) > 0 || r.auth.url != ""
+}
 
 // options has the labels of a router, service or middleware, by the rest of their keys in lower case.
 type options map[string]string
@@ -90,6 +97,12 @@ func (o options) list(key string) []string {
 	return items
 }
 
+// kind returns the type of a middleware, which must have an option.
+func (o options) kind() string {
+	kind, _, _ := strings.Cut(slices.Min(slices.Collect(maps.Keys(o))), ".")
+	return kind
+}
+
 // take returns an option, and removes it.
 func (o options) take(key string) string {
 	value := o[key]
@@ -102,24 +115,24 @@ type reader struct {
 	project string
 	// middlewares has nil for a name with several different definitions.
 	middlewares map[string]options
-	enabled     []Container
-	warnings    []keys.Finding
+	// hosts has the known values of Container.Host, and neighbours the hosts that have a name in shared networks.
+	hosts      map[string]bool
+	neighbours map[string][]string
+	enabled    []Container
+	warnings   []keys.Finding
 }
 
 func (d *reader) warn(container, problem, remedy string) {
 	d.warnings = append(d.warnings, keys.Finding{Service: container, Key: "labels", Problem: problem, Remedy: remedy})
 }
 
-// Routes returns the routes of a project's containers. Protected routes come first, so that they can be written first.
-func Routes(project string, containers []Container) (routes []*Route, warnings []keys.Finding) {
-	d := &reader{project: project, middlewares: map[string]options{}}
+// Routes returns the routes of a project's containers, and what the project offers to the others. Protected routes come first, so
+// that they can be written first.
+func Routes(project string, containers []Container, others []Offer) (routes []*Route, offer Offer, warnings []keys.Finding) {
+	d := &reader{project: project, middlewares: map[string]options{}, hosts: map[string]bool{}, neighbours: map[string][]string{}}
+	offer = d.readDefinitions(containers)
+	d.readOffers(append([]Offer{offer}, others...))
 	for _, c := range containers {
-		for name, o := range section(c.Labels, "traefik.http.middlewares.") {
-			if other, defined := d.middlewares[name]; defined && !maps.Equal(o, other) {
-				o = nil
-			}
-			d.middlewares[name] = o
-		}
 		enable, set := section(c.Labels, "traefik.")["enable"]
 		disabled := set && !isTrue(enable[""])
 		if !c.Skipped && !disabled {
@@ -129,6 +142,7 @@ func Routes(project string, containers []Container) (routes []*Route, warnings [
 	for _, c := range d.enabled {
 		routes = append(routes, d.readContainer(c)...)
 	}
+	d.dropForeignOutposts(routes)
 	closeShadowed(routes)
 	dropDuplicates(routes)
 	routes = slices.DeleteFunc(routes, func(r *Route) bool { return len(r.matches) == 0 })
@@ -141,7 +155,7 @@ func Routes(project string, containers []Container) (routes []*Route, warnings [
 				"change the labels, or replace them by an Ingress of your own")
 		}
 	}
-	return routes, d.warnings
+	return routes, offer, d.warnings
 }
 
 func isTrue(text string) bool {
@@ -193,8 +207,12 @@ func (d *reader) readRule(r *Route, rule, priority string) {
 		matches = []match{{path: "/", unsupported: "a syntax error (" + err.Error() + ")"}}
 	}
 	for _, m := range matches {
-		if m.host != "" && !isHostName(m.host) {
+		if m.host != "" && !IsHostName(m.host) {
 			d.warn(r.Container, fmt.Sprintf("Traefik's router %s does not serve %q, which is no host name", r.Name, m.host), "correct it")
+			continue
+		}
+		if m.isForOutpost() && !m.served() {
+			d.warnOfOutpost(r)
 			continue
 		}
 		if m.unsupported != "" {
@@ -208,8 +226,8 @@ func (d *reader) readRule(r *Route, rule, priority string) {
 	}
 }
 
-// isHostName reports whether a text is a DNS name, and no IPv4 address.
-func isHostName(text string) bool {
+// IsHostName reports whether a text is a DNS name, and no IPv4 address.
+func IsHostName(text string) bool {
 	return len(validation.IsDNS1123Subdomain(text)) == 0 && strings.Trim(text, "0123456789.") != ""
 }
 

@@ -48,6 +48,8 @@ func TestRoutes(t *testing.T) {
 		shut  = "a a/(P) 503"
 		https = " force-ssl-redirect=true certificates=true"
 		auth  = "m.auth.basicauth.users=u:$apr1$x\n"
+		ask   = a + "r.a.middlewares=f\nm.f.forwardAuth.address="
+		asks  = open + " auth-url=http://other.p.:80/v auth-forward=true"
 	)
 	for _, c := range []struct {
 		name, labels string
@@ -72,7 +74,24 @@ func TestRoutes(t *testing.T) {
 
 		{"an unknown middleware", a + "r.b.rule=Host('a') && PathPrefix('/admin')\nr.b.middlewares=sso@file",
 			[]string{"b a/admin(I) 503", open}},
-		{"forward authentication", a + "r.a.middlewares=f\nm.f.forwardauth.address=http://x", []string{shut}},
+		{"Authelia", ask + "http://other:9091/v?rd=https://l/\nm.f.forwardAuth.trustForwardHeader=true\n" +
+			"m.f.forwardAuth.authResponseHeaders=A, B",
+			[]string{open + " auth-response-headers=A,B auth-url=http://other.p.:9091/v?rd=https://l/ auth-forward=true"}},
+		{"authentik", ask + "http://other/v\nr.b.rule=Host('a', 'foreign') && PathPrefix('/outpost.goauthentik.io/')",
+			[]string{asks, "b a/outpost.goauthentik.io/(P) web:80"}},
+		{"authentik anywhere", ask + "http://other/v\nr.b.rule=Host('l') || HostRegexp('.+') && PathPrefix('/outpost.goauthentik.io/')",
+			[]string{asks, "b l/(P) web:80"}},
+		{"a login with priority", ask + "http://other/v\nr.a.priority=99\nr.b.rule=Host('a') && Path('/x')",
+			[]string{asks, "b a/x(E) 503"}},
+		{"a login on another machine", ask + "http://192.0.2.1:9091", []string{open + " auth-url=http://192.0.2.1:9091 auth-forward=true"}},
+		{"a login at an unknown service", ask + "http://x", []string{shut}},
+		{"a login without an address", ask, []string{shut}},
+		{"a login through the ingress", ask + "http://login.lan/v", []string{shut}},
+		{"a login on loopback", ask + "http://127.0.0.1:9091", []string{shut}},
+		{"a login with a certificate to verify", ask + "https://other:9443", []string{shut}},
+		{"a login with a variable", ask + "http://other/$request_uri", []string{shut}},
+		{"a login with a pattern of headers", ask + "http://other\nm.f.forwardauth.authResponseHeadersRegex=^X-", []string{shut}},
+		{"two logins", ask + "http://other\nr.a.middlewares=f,g\nm.g.forwardauth.address=http://other/2", []string{shut}},
 		{"an unknown option of a middleware", a + auth + "r.a.middlewares=auth\nm.auth.basicauth.usersfile=/x", []string{shut}},
 		{"two allow lists", a + "r.a.middlewares=lan,l\nm.l.ipallowlist.sourcerange=0.0.0.0/0", []string{shut}},
 		{"two definitions", a + "r.a.middlewares=lan\nm.lan.ipwhitelist.sourcerange=0.0.0.0/0", []string{shut}},
@@ -95,11 +114,11 @@ func TestRoutes(t *testing.T) {
 		{"a syntax error", a + "r.b.rule=Host('a') && (Path('/admin')", []string{shut}},
 		{"a deep rule", a + "r.b.rule=" + strings.Repeat("(", 1e5), []string{shut}},
 	} {
-		routes, warnings := Routes("p", []Container{
+		routes, _, warnings := Routes("p", []Container{
 			{Name: "web", Labels: labelsOf(c.labels), Ports: []int32{443, 80}},
-			{Name: "other", Labels: labelsOf("s.other.loadbalancer.server.port=90")},
+			{Name: "other", Host: "other.p.", Names: []string{"other"}, Labels: labelsOf("s.other.loadbalancer.server.port=90")},
 			{Name: "traefik", Labels: labelsOf("m.lan.ipwhitelist.sourcerange=10.0.0.0/8\nr.t.rule=Host('t')"), Skipped: true},
-		})
+		}, nil)
 		var got []string
 		for _, r := range routes {
 			got = append(got, describe(r))

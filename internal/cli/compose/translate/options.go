@@ -5,6 +5,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/wherry-project/wherry/internal/cli/compose/traefik"
 )
 
 // Options has all that a translation needs beside the project: the node, the cluster's state, and the flags of `up`.
@@ -34,6 +36,8 @@ type Options struct {
 	Claims []corev1.PersistentVolumeClaim
 	// Choices has Result.Choices of the last `up`.
 	Choices map[string]Choice
+	// Offers has the contents of the other projects' OfferSecret.
+	Offers []traefik.Offer
 
 	// Skip lists the services to leave out (--skip).
 	Skip []string

@@ -13,13 +13,9 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/wherry-project/wherry/internal/base/filter"
-	"github.com/wherry-project/wherry/internal/cli/compose/names"
-	"github.com/wherry-project/wherry/internal/cli/compose/traefik"
-	"github.com/wherry-project/wherry/internal/routing"
 )
 
 const (
@@ -124,9 +120,9 @@ func (p *pod) wantedPorts() []hostPort {
 		case p.balanced(port):
 			out = append(out, hostPort{port, p})
 		case p.replicas() > 1 && dockerChooses:
-			r.warn("ports", "ignored, because replicas cannot have host ports", "route requests to them with Traefik's labels")
+			r.warn("ports", "ignored, because replicas cannot have host ports", "give the service a name with "+httpsKey)
 		case p.replicas() > 1:
-			r.refuse("ports", "replicas cannot share the host port "+config.Published, "route requests to them with Traefik's labels")
+			r.refuse("ports", "replicas cannot share the host port "+config.Published, "give the service a name with "+httpsKey)
 		default:
 			p.checkHostAddress(r, port)
 			out = append(out, hostPort{port, p})
@@ -168,76 +164,4 @@ func ranges(ports []corev1.ContainerPort) []networkingv1.NetworkPolicyPort {
 		}
 	}
 	return out
-}
-
-// exposedPorts returns the TCP ports that a service or its image declares.
-func (t *translation) exposedPorts(s types.ServiceConfig) []int32 {
-	declared := slices.Concat(s.Expose, t.opts.Images[ImageName(t.project.Name, s)].Ports)
-	for _, p := range s.Ports {
-		declared = append(declared, fmt.Sprintf("%d/%s", p.Target, cmp.Or(p.Protocol, "tcp")))
-	}
-	var ports []int32
-	for _, text := range declared {
-		if n, err := strconv.ParseUint(strings.TrimSuffix(text, "/tcp"), 10, 16); err == nil && n > 0 {
-			ports = append(ports, int32(n))
-		}
-	}
-	return ports
-}
-
-// addRoutes turns Traefik's labels into Ingresses.
-func (t *translation) addRoutes() {
-	var containers []traefik.Container
-	for _, name := range sortedKeys(t.all) {
-		s := t.all[name]
-		containers = append(containers, traefik.Container{Name: name, Labels: s.Labels, Ports: t.exposedPorts(s), Skipped: !t.runs(name)})
-	}
-	routes, warnings := traefik.Routes(t.project.Name, containers)
-	t.out.Warnings = append(t.out.Warnings, warnings...)
-	backends := map[*pod][]corev1.ContainerPort{}
-	ingressNames := names.Set{}
-	for _, r := range routes {
-		p := t.podOf[r.Container]
-		service := p.name // has no ports, so a route without a backend answers 503 even without its annotation
-		if backend := t.podOf[r.Backend]; backend != nil {
-			service = backend.routedService()
-			backends[backend] = append(backends[backend], corev1.ContainerPort{ContainerPort: r.Port, Protocol: corev1.ProtocolTCP})
-		}
-		secret := ""
-		if len(r.Users) > 0 {
-			secret = p.addSecret("auth", map[string]string{"auth": strings.Join(r.Users, "\n") + "\n"})
-		}
-		ingress := r.Ingress(service, secret)
-		meta := p.objectMeta(ingressNames.Take(r.Name, r.Container+"/"+r.Name))
-		meta.Annotations = ingress.Annotations
-		ingress.ObjectMeta = meta
-		p.support = append(p.support, ingress)
-	}
-	for p, ports := range backends {
-		p.admitIngress(ports)
-	}
-}
-
-// routedService returns the name of the Service for Ingresses, which has only ready pods.
-func (p *pod) routedService() string { return p.names.Take(p.name+"-http", "/"+p.name) }
-
-func (p *pod) admitIngress(ports []corev1.ContainerPort) {
-	service := &corev1.Service{
-		TypeMeta:   core("Service"),
-		ObjectMeta: p.objectMeta(p.routedService()),
-		Spec:       corev1.ServiceSpec{Selector: p.selector()},
-	}
-	for _, port := range ports {
-		n := port.ContainerPort
-		if !slices.ContainsFunc(service.Spec.Ports, func(other corev1.ServicePort) bool { return other.Port == n }) {
-			service.Spec.Ports = append(service.Spec.Ports,
-				corev1.ServicePort{Name: fmt.Sprint("port-", n), Port: n, TargetPort: intstr.FromInt32(n)})
-		}
-	}
-	p.support = append(p.support, service)
-	ingressd := &metav1.LabelSelector{MatchLabels: map[string]string{corev1.LabelMetadataName: routing.Namespace}}
-	p.addPolicy("routed", networkingv1.NetworkPolicySpec{Ingress: []networkingv1.NetworkPolicyIngressRule{{
-		From:  []networkingv1.NetworkPolicyPeer{{NamespaceSelector: ingressd}},
-		Ports: ranges(ports),
-	}}})
 }

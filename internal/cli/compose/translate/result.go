@@ -27,7 +27,7 @@ type Result struct {
 	Namespace *corev1.Namespace
 	// SharesNetworks means that a service is in a network that other projects can join.
 	SharesNetworks bool
-	// Networks has the NetworkPolicies of the networks. Write them before any workload.
+	// Networks has the NetworkPolicies of the networks, and OfferSecret. Write them before any workload.
 	Networks []Object
 	Claims   []Claim
 	// Workloads is in the order of their start.

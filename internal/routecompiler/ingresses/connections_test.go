@@ -1,0 +1,54 @@
+package ingresses
+
+import (
+	"fmt"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/projects"
+)
+
+const composeService = "{clusterIP: None, selector: {" + projects.ServiceLabel + ": x}}"
+
+func TestComposeServiceHasAllPorts(t *testing.T) {
+	c := newCluster(t)
+	c.service("a/wiki", composeService,
+		"{endpoints: [{addresses: [10.0.0.7]}, {addresses: [10.0.0.8], conditions: {ready: true, serving: false}}]}")
+	c.ingress("a/x", "x/ wiki")
+	if got := fmt.Sprint(c.expect("x[a] />a/wiki").Config.Backends["a/wiki:80"].Endpoints); got != "[10.0.0.7:80]" {
+		t.Errorf("got the endpoints %s, want only the healthy pod", got)
+	}
+	c.service("a/wiki", "{clusterIP: None, selector: {app: x}}")
+	c.expect("x[a] />503", "a/x: has no TCP port")
+}
+
+func TestOnlyProjectsAskAProjectsAuthServer(t *testing.T) {
+	for _, test := range []struct {
+		name, project, ports string
+		open                 bool
+	}{
+		{"an offered port", "a", "1,9091", true},
+		{"a shared network", "a", "*", true},
+		{"another port", "a", "9092", false},
+		{"a tenant", "", "*", false},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			c := newCluster(t)
+			labels := map[string]string{projects.ProjectLabel: test.project}
+			c.put("namespaces", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "a", Labels: labels}})
+			c.policies = map[string][]*networkingv1.NetworkPolicy{"b": {{}}}
+			c.service("b/sso", composeService).Annotations = map[string]string{projects.AuthPortsAnnotation: test.ports}
+			c.ingress("a/x", "x/ web", "auth-url: http://sso.b.svc:9091/", authForward+": true")
+			r := c.compile()
+			if route := r.Config.Hosts["x"].Routes[0]; (route.Unavailable == "") != test.open || !route.ExternalAuth.Forward {
+				t.Errorf("got the route %+v, want open: %t", route, test.open)
+			}
+			if connects := len(r.Connections) > 0; connects != test.open {
+				t.Errorf("got the connections %v, want any: %t", r.Connections, test.open)
+			}
+		})
+	}
+}
