@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/e2e/harness"
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -420,7 +421,8 @@ func (r *recovery) failedRequests() (all []request) {
 		})
 	}
 	for id, t := range r.view.transfers() {
-		if t.State == claims.Failed && r.unfinished && r.before.transfers()[id].ID == "" {
+		failed := t.State == claims.Failed && t.Problem != restorerecord.Cancelled // the user has asked for a cancellation
+		if failed && r.unfinished && r.before.transfers()[id].ID == "" {
 			all = append(all, request{
 				text:     fmt.Sprintf("the transfer %s has failed after its command had ended: %s", t.Kind, t.Problem),
 				reported: r.reported["PersistentVolumeClaim"],
