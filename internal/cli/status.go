@@ -146,7 +146,11 @@ func printSummary(w io.Writer, status *wherryv1.GetStatusResponse) {
 		}
 	}
 	addCount("Nodes    %d of %d ready", status.GetNodes())
-	addCount("Pods     %d of %d ready", status.GetPods())
+	if containers := status.GetComposeContainers(); containers != nil {
+		addCount("Compose  %d of %d containers ready", containers)
+	} else {
+		addCount("Pods     %d of %d ready", status.GetPods())
+	}
 	addCount("Claims   %d of %d bound", status.GetClaims())
 	if found := imagereport.Summary(status.GetImageUpdates()); found != "" {
 		rows = append(rows, "Images   "+found+": see `wherry image outdated -A`")

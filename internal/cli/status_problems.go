@@ -126,7 +126,10 @@ func (p problemPrinter) printChain(ctx context.Context, steps []*wherryv1.Proble
 
 // printRemedy prints what follows the cause of a problem.
 func (p problemPrinter) printRemedy(ctx context.Context, problem *wherryv1.Problem) {
-	if problem.GetLog() != nil {
+	if output := problem.GetCheckOutput(); len(output) > 0 {
+		fmt.Fprintln(p.out, "  The check prints:")
+		printLogLines(p.out, strings.Join(output, "\n"))
+	} else if problem.GetLog() != nil {
 		p.printLog(ctx, problem)
 	}
 	if affected := report.Affected(problem); affected != "" {

@@ -3,6 +3,7 @@ package health
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
@@ -45,7 +46,9 @@ func (s *Server) GetStatus(
 		Claims:       v.count(claimsResource),
 		Certificates: v.certificates(),
 		Namespaces:   namespaces,
+		Projects:     v.projects(),
 	}
+	resp.ComposeContainers = found.ComposeContainers(func(key api.Key) bool { return v.shows(key.Resource, key.Namespace) })
 	resp.Problems, resp.ProblemCount = v.problems()
 	notes := found.Notes(may, v.namespace)
 	resp.Notes = notes[:min(len(notes), maxProblems)]
@@ -55,6 +58,9 @@ func (s *Server) GetStatus(
 	}
 	if resp.ImageUpdates, err = v.imageUpdates(snap); err != nil { // a note must not hide the problems
 		s.Log.Warn("read the results of image checks failed", "err", err)
+	}
+	for _, u := range resp.ImageUpdates {
+		problems.NameInProject(snap, u.GetWorkload(), u.GetContainer())
 	}
 	if may(api.Key{Resource: problems.Members}) {
 		resp.Members = v.members()
@@ -109,6 +115,15 @@ func (v statusView) count(resource string) *wherryv1.Count {
 		}
 	}
 	return sum
+}
+
+func (v statusView) projects() (shown []*wherryv1.ComposeProject) {
+	for _, namespace := range slices.Sorted(maps.Keys(v.report.Projects)) {
+		if len(shown) < maxProblems && v.shows("pods", namespace) {
+			shown = append(shown, v.report.Projects[namespace])
+		}
+	}
+	return shown
 }
 
 func (v statusView) members() []*wherryv1.MemberState {

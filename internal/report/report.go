@@ -40,6 +40,9 @@ const maxAffected = 3
 
 // Name returns a subject as people write it, such as "deployment shop/web".
 func Name(s *wherryv1.Subject) string {
+	if s.GetProject() != "" {
+		return nameInProject(s)
+	}
 	kind := strings.ToLower(s.GetKind())
 	if s.GetKind() == "PersistentVolumeClaim" {
 		kind = "claim"

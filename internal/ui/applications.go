@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/api/sites"
 	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/report"
 )
@@ -22,10 +23,12 @@ var workloadKinds = []string{"Deployment", "StatefulSet", "DaemonSet", "CronJob"
 // application is a workload of any kind.
 type application struct {
 	Kind, Namespace, Name string
+	// Project is the Compose project, if any. Title is the name that its user knows.
+	Project, Title string
 	// State is a few words.
 	State, Tone string
 	Images      []string
-	Links       []address
+	Links       []sites.Address
 
 	meta      metav1.ObjectMeta
 	podLabels labels.Set
@@ -46,6 +49,7 @@ func (v *view) applications(ctx context.Context, kind, namespace string, options
 			podLabels: pod.Labels,
 			selector:  selector,
 		}
+		a.Project, a.Title = v.nameInProject(meta)
 		all = append(all, a)
 		return a
 	}
@@ -75,6 +79,9 @@ func (v *view) applications(ctx context.Context, kind, namespace string, options
 		for _, j := range list(ctx, v, kube.BatchV1().Jobs(namespace).List, options).Items {
 			a := add(j.ObjectMeta, j.Spec.Template, j.Spec.Selector)
 			a.State, a.Tone = jobState(&j)
+			if a.Project != "" {
+				a.State, a.Tone = serviceJobState(&j)
+			}
 		}
 	case "Pod":
 		for _, p := range list(ctx, v, kube.CoreV1().Pods(namespace).List, options).Items {

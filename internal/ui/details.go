@@ -82,6 +82,9 @@ func workloadPage(ctx context.Context, v *view, r *http.Request) any {
 	for _, h := range history.GetHistories() {
 		d.Plots = plots(h, nil)
 	}
+	if d.OfProject() {
+		d.speakCompose()
+	}
 	d.chooseLog(r.FormValue("pod"), r.FormValue("container"))
 	d.chooseEndedLog(r.FormValue("ended"), r.FormValue("container"))
 	return d

@@ -16,6 +16,8 @@ import (
 
 // overview is the first page.
 type overview struct {
+	Projects []*project
+	// Applications has the workloads that belong to no project.
 	Applications []*application
 	Machines     []*machine
 	Claims       []claim
@@ -43,6 +45,7 @@ func overviewPage(ctx context.Context, v *view, _ *http.Request) any {
 	slices.SortStableFunc(page.Applications, func(a, b *application) int {
 		return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
 	})
+	page.Projects, page.Applications = groupByProject(page.Applications)
 	page.Machines = v.machines(ctx, unfiltered, history)
 	return page
 }

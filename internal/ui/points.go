@@ -23,7 +23,9 @@ const (
 // restorePoints is the page of a namespace.
 type restorePoints struct {
 	// Listed is false if the cluster has not answered.
-	Listed  bool
+	Listed bool
+	// Project is the Compose project that has the namespace, if any.
+	Project string
 	Rows    [][]string
 	Away    []*wherryv1.UnavailablePlace
 	Omitted []*wherryv1.OmittedPath
@@ -42,6 +44,10 @@ func namespacePage(ctx context.Context, v *view, r *http.Request) any {
 		Away:    resp.GetUnavailablePlaces(),
 		Omitted: resp.GetOmittedPaths(),
 		Restore: remedy.Wherry(request.GetNamespace(), "restore --to POINT"),
+	}
+	if p := v.projectIn(request.GetNamespace()); p.GetOwnNamespace() {
+		page.Project = p.GetName()
+		page.Restore = page.Restore.Below(remedy.Compose(p.GetName(), p.GetNamespace(), true))
 	}
 	for i, p := range resp.GetPoints() {
 		if i == maxPoints {

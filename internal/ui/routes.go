@@ -13,11 +13,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/api/sites"
 	"github.com/wherry-project/wherry/internal/report/routepages"
 )
 
 // addRouteAddresses adds the addresses of the HTTPRoutes that the cluster serves, by the Services behind them.
-func (v *view) addRouteAddresses(ctx context.Context, namespace string, byService map[types.NamespacedName][]address) {
+func (v *view) addRouteAddresses(ctx context.Context, namespace string, byService sites.ByService) {
 	served, err := routepages.All(ctx, v.clients.Routes, namespace)
 	v.noteError(err)
 	for _, r := range served.GetRoutes() {
@@ -25,7 +26,7 @@ func (v *view) addRouteAddresses(ctx context.Context, namespace string, byServic
 		if !isLinkable(r) || site.Host == "" {
 			continue
 		}
-		link := address{Text: strings.TrimSuffix(site.Host+site.Path, "/"), URL: site.String()}
+		link := sites.Address{Text: strings.TrimSuffix(site.Host+site.Path, "/"), URL: site.String()}
 		for _, b := range r.GetBackends() {
 			// Any namespace can name another's Service, and must not put its links on that application.
 			service := types.NamespacedName{Namespace: b.GetService().GetNamespace(), Name: b.GetService().GetName()}
@@ -37,8 +38,8 @@ func (v *view) addRouteAddresses(ctx context.Context, namespace string, byServic
 }
 
 // withLink adds a link to a list. Of two links that differ only in their scheme, the one with HTTPS stays.
-func withLink(links []address, link address) []address {
-	i := slices.IndexFunc(links, func(other address) bool { return other.Text == link.Text })
+func withLink(links []sites.Address, link sites.Address) []sites.Address {
+	i := slices.IndexFunc(links, func(other sites.Address) bool { return other.Text == link.Text })
 	if i < 0 {
 		return append(links, link)
 	}
@@ -57,7 +58,7 @@ func isLinkable(r *wherryv1.Route) bool {
 // routeSite returns the URL of a route. Without a host, a route is reached at its Gateway's address; the URL has no host if
 // that is unknown. HTTPS is assumed if the user may not read the listener.
 func routeSite(r *wherryv1.Route, gateways []*wherryv1.Gateway) url.URL {
-	site := url.URL{Scheme: "https", Host: r.GetHost(), Path: literalPrefix(r.GetPath())}
+	site := url.URL{Scheme: "https", Host: r.GetHost(), Path: sites.LiteralPrefix(r.GetPath())}
 	if r.GetPort() == 0 {
 		return site
 	}

@@ -135,3 +135,16 @@ func WithoutValues(message string) string {
 	}
 	return message
 }
+
+const probeFailedMark = " probe failed: "
+
+// ProbeFailed is the message of the Event about a probe that has failed. kind is a word such as Readiness.
+func ProbeFailed(kind, output string) string { return kind + probeFailedMark + output }
+
+// ProbeOutput returns the output from a [ProbeFailed], and any other message unchanged.
+func ProbeOutput(message string) string {
+	if _, output, found := strings.Cut(message, probeFailedMark); found {
+		return output
+	}
+	return message
+}

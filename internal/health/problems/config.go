@@ -29,6 +29,9 @@ func (t troubledPod) missingConfig(message string) *Finding {
 		needed := neededKeys(sources, source)
 		if !t.search.exists(key) {
 			explainMissingObject(f, key, needed)
+			if t.part.project != nil {
+				t.workload.suggestEdit(f, f.Advice) // `up` writes it again, or says how to create it
+			}
 			return f
 		}
 		if missing := missingKeys(t.search.snap.Lookup(key), needed); len(missing) > 0 {

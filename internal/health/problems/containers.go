@@ -1,7 +1,6 @@
 package problems
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/report/remedy"
 )
@@ -24,6 +24,7 @@ func (t troubledPod) failingContainers() []*Finding {
 		if f == nil || slices.ContainsFunc(found, func(other *Finding) bool { return other.Reason == f.Reason }) {
 			continue
 		}
+		f.container = c.Name
 		if len(found) > 0 {
 			f.Aspect = Aspect(f.Reason)
 		}
@@ -59,7 +60,7 @@ func (t troubledPod) imageMissing(container, message string) *Finding {
 	}
 	f := &Finding{Key: t.key, Reason: "ImagePull", Since: t.stuckSince()}
 	f.Cause = "the image " + image + ofVolume + " cannot be pulled: " + messages.PullCause(message)
-	advice := "Check the registry and its login, or correct the name"
+	advice := "Remove that cause, or correct the name"
 	// The API accepts any text as an image, and the node's message quotes that text.
 	name, err := reference.ParseNormalizedNamed(image)
 	if err != nil && image != "" { // it is empty if the node reports an unknown container
@@ -119,7 +120,7 @@ func (t troubledPod) notCreated(container, message string) *Finding {
 // crashLoop says why a container keeps ending. It does not quote the termination message, which may be
 // the end of the container's log.
 func (t troubledPod) crashLoop(c corev1.ContainerStatus) *Finding {
-	last := lastRun(c)
+	last := podstate.LastRun(c)
 	f := &Finding{
 		Key:    t.key,
 		Reason: reasonCrashLoop,
@@ -148,6 +149,8 @@ func (t troubledPod) crashLoop(c corev1.ContainerStatus) *Finding {
 	case len(checks) > 0 && wasStopped(last):
 		f.Cause += ", probably because its " + strings.Join(checks, " or ") + " fails"
 		f.suggest("The pod's Events have the details", remedy.Wherry(t.key.Namespace, "events --for %s", target(t.key)))
+	case last.ExitCode == 0 && t.part.project != nil:
+		f.Cause += "; a program that is meant to end needs `restart: on-failure`"
 	case last.ExitCode == 0:
 		f.Cause += "; a program that is meant to end belongs in a Job"
 	}
@@ -196,32 +199,13 @@ func anyCrashing(s *search, p *corev1.Pod) bool {
 	return slices.ContainsFunc(containerStatuses(p), func(c corev1.ContainerStatus) bool { return crashing(s, c) })
 }
 
-// crashing reports whether a container keeps ending. That includes the time between two crashes, until the
-// container has clearly outlived its last run.
+// crashing reports whether a container keeps ending, or has run out of memory within the last hour.
 func crashing(s *search, c corev1.ContainerStatus) bool {
-	last := lastRun(c)
-	switch {
-	case last == nil:
-		return false
-	case c.State.Terminated != nil && c.Ready: // an init container that is done
-		return false
-	case c.State.Waiting != nil:
-		return c.State.Waiting.Reason == "CrashLoopBackOff" || c.State.Waiting.Reason == "RunContainerError"
-	case last.Reason == oomKilled:
+	done := c.State.Terminated != nil && c.Ready
+	if last := podstate.LastRun(c); last != nil && last.Reason == oomKilled && c.State.Waiting == nil && !done {
 		return s.recent(last.FinishedAt.Time, time.Hour)
-	case last.Reason == "ContainerStatusUnknown", last.Reason == "Unknown": // its node was rebooted
-		return false
 	}
-	ran := last.FinishedAt.Sub(last.StartedAt.Time)
-	if c.RestartCount < 3 || ran >= 10*time.Minute {
-		return false
-	}
-	return c.State.Running == nil || s.recent(c.State.Running.StartedAt.Time, 2*ran+moment)
-}
-
-// lastRun returns the last run of a container that has ended, or nil.
-func lastRun(c corev1.ContainerStatus) *corev1.ContainerStateTerminated {
-	return cmp.Or(c.State.Terminated, c.LastTerminationState.Terminated)
+	return podstate.CrashLoops(c, s.now)
 }
 
 // containerStatuses returns the statuses of all containers, in the order of their start.

@@ -17,6 +17,7 @@ type troubledPod struct {
 	key    api.Key
 	pod    *corev1.Pod
 
+	part     part
 	workload podWorkload
 	fit      nodeFit
 	devices  podDevices
@@ -28,6 +29,7 @@ func newTroubledPod(s *search, key api.Key, p *corev1.Pod) troubledPod {
 		search:   s,
 		key:      key,
 		pod:      p,
+		part:     s.part(key),
 		workload: podWorkload{search: s, key: workload, pod: p, podKey: key},
 		fit:      nodeFit{search: s, pod: p},
 		devices:  podDevices{search: s, pod: p, workloadResource: workload.Resource},

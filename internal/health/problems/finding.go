@@ -50,6 +50,12 @@ type Finding struct {
 	unverified *unverifiedRemedy
 	// detail is the finding of the pod from which a workload has taken its cause.
 	detail *Finding
+	// part is what the object is to a Compose project.
+	part part
+	// container is the container in trouble, if that is known.
+	container string
+	// checkOutput has the last lines of a failing probe's command, from an Event.
+	checkOutput []string
 	// outdated means that the pod is of an earlier revision than its workload.
 	outdated bool
 	// spare means that the finding is quiet only while nothing needs its Service.

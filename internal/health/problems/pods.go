@@ -1,6 +1,8 @@
 package problems
 
 import (
+	"cmp"
+
 	"google.golang.org/protobuf/encoding/protowire"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -82,7 +84,8 @@ func (c *podScan) visit(r *api.Record) {
 
 // serves reports whether a workload has a ready pod, or needs none.
 func (c *podScan) serves(workload api.Key) bool {
-	if workload.Resource == jobs || workload.Resource == cronJobs {
+	isTask := workload.Resource == jobs && c.search.part(workload).project == nil // a Compose service without `restart` is a Job too
+	if isTask || workload.Resource == cronJobs {
 		return true
 	}
 	r, _ := c.search.snap.Get(workload)
@@ -117,8 +120,11 @@ func statusOf(encoded []byte) *corev1.Pod {
 	return p
 }
 
-// Workload returns the object that gets the findings of a ReplicaSet or a Job. For other kinds it returns key.
+// Workload returns the object that gets the findings of a ReplicaSet, a Job, or a Compose project's Service. Otherwise it returns key.
 func Workload(snap *store.Snapshot, key api.Key) api.Key {
+	if key.Resource == services {
+		return cmp.Or(partOf(snap, projectIn(snap, key.Namespace), key).workload, key)
+	}
 	if key.Resource != replicaSets && key.Resource != jobs {
 		return key
 	}

@@ -23,6 +23,7 @@ import (
 
 // rules lists all rules. A rule may refer to the findings of earlier rules, so causes precede consequences.
 var rules = []func(*search){
+	findProjects,
 	checkNodes,
 	nameClaimsAtRisk,
 	checkMembers,
@@ -54,6 +55,7 @@ var rules = []func(*search){
 	checkDeletions,
 	checkBackups,
 	checkReceivers,
+	speakCompose,
 	redirectRemedies,
 }
 

@@ -3,6 +3,7 @@ package problems
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -38,14 +39,18 @@ func (t troubledPod) unready() *Finding {
 	case t.unmet(corev1.PodInitialized).Reason == podspec.WaitingForServices:
 		t.explainWait(f)
 		grace = moment
-	case c != nil && running:
+	case c != nil && (running || t.hasHealthCheck(c.Name)):
 		f.Since = wallclock.Later(f.Since, c.State.Running.StartedAt.Time)
-		t.explainProbe(f, c.Name)
+		t.explainProbe(f, c)
 		grace = patience + startupAllowance(t.pod, c)
+		if allowance := t.part.service(c.Name).Unhealthy; allowance > 0 && !t.search.recent(c.State.Running.StartedAt.Time, allowance) {
+			grace = moment // `compose ps` calls it unhealthy
+		}
 	case c != nil:
 		f.Cause = "its init container " + c.Name + " has not finished"
 		f.Remedy = remedy.Wherry(t.key.Namespace, "logs %s -c %s", remedy.Name(t.pod.Name), remedy.Name(c.Name))
 		f.Log = logOf(t.pod, c.Name)
+		f.container = c.Name
 		grace = 5 * patience
 	case running && !isJob:
 		f.Reason = reasonNotReady
@@ -112,16 +117,40 @@ func blameAwaitedServices(s *search) {
 	}
 }
 
-func (t troubledPod) explainProbe(f *Finding, container string) {
+// hasHealthCheck reports whether a container is a Compose service with a health check. It may be an init container.
+func (t troubledPod) hasHealthCheck(container string) bool {
+	return t.part.project != nil && specOf(t.pod, container).ReadinessProbe != nil
+}
+
+func (t troubledPod) explainProbe(f *Finding, c *corev1.ContainerStatus) {
 	f.Reason = reasonNotReady
-	f.Cause = "container " + container + " runs, but its probe fails"
+	f.container = c.Name
+	f.Cause = "container " + c.Name + " runs, but its probe fails"
 	f.Advice = "Compare the probe's port and path with the program's log"
-	f.Remedy = remedy.Wherry(t.key.Namespace, "logs %s -c %s", remedy.Name(t.pod.Name), remedy.Name(container))
-	f.Log = logOf(t.pod, container)
-	// The output of a program stays out of alerts, like its log.
-	if e := t.search.event(t.pod, "Unhealthy"); !lastSeen(e).Before(f.Since) && !hasExecProbe(t.pod) {
+	if t.part.project != nil {
+		f.Cause = "container " + c.Name + " runs, but its health check fails"
+		f.Advice = "Compare its `healthcheck` with its log"
+	}
+	f.Remedy = remedy.Wherry(t.key.Namespace, "logs %s -c %s", remedy.Name(t.pod.Name), remedy.Name(c.Name))
+	f.Log = logOf(t.pod, c.Name)
+	switch e := t.search.event(t.pod, "Unhealthy"); {
+	case lastSeen(e).Before(c.State.Running.StartedAt.Time):
+	case hasExecProbe(t.pod): // the output of a program stays out of the cause, and so out of alerts
+		f.checkOutput = lastLines(messages.ProbeOutput(e.Message))
+	case !lastSeen(e).Before(f.Since):
 		f.quote(e)
 	}
+}
+
+// lastLines returns the end of an untrusted text as printable lines.
+func lastLines(text string) (lines []string) {
+	const maxLines = 5
+	for line := range strings.Lines(text) {
+		if printable := clip(line); printable != "" {
+			lines = append(lines, printable)
+		}
+	}
+	return lines[max(len(lines)-maxLines, 0):]
 }
 
 // runningButUnready returns the first container that runs and is not ready, or nil.

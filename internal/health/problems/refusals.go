@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 // The limits of one call of CheckRestores.
@@ -52,6 +53,11 @@ func (r *Report) CheckRestores(ctx context.Context, shown []*wherryv1.Problem, p
 			p.Advice += ": that restore is refused now"
 		}
 		p.Advice += ". See the restore points"
-		p.Remedy = listPoints(request.Subject.Namespace).Proto()
+		list := listPoints(request.Subject.Namespace)
+		if project := r.Projects[request.Subject.Namespace]; project != nil && p.GetObject().GetProject() != "" {
+			p.Cause = report.InComposeTerms(p.Cause)
+			list = list.Below(composeCommand(project))
+		}
+		p.Remedy = list.Proto()
 	}
 }

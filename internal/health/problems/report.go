@@ -12,6 +12,8 @@ type Report struct {
 	Observations
 	Findings     []*Finding
 	Certificates []*wherryv1.ServedCertificate
+	// Projects has the Compose projects, by namespace.
+	Projects map[string]*wherryv1.ComposeProject
 	// Counts has the numbers of nodes, pods and claims, by keys without a name.
 	Counts map[api.Key]*wherryv1.Count
 	// LastBackup is the oldest among the last backups of the state and of the data, or zero if the state has

@@ -11,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/record"
@@ -55,6 +56,7 @@ type search struct {
 	// Many findings may lead to one large object, so the search decodes it only once for each of these questions.
 	directOwners    answers[api.Key, api.Key]
 	tools           answers[api.Key, managers]
+	described       answers[api.Key, []projects.Described]
 	usableSnapshots answers[api.Key, bool]
 	listedBy        answers[string, map[listed]bool]
 	silencedRoots   answers[*Finding, bool]
@@ -117,9 +119,10 @@ func (s *search) add(f *Finding) *Finding {
 	return f
 }
 
-// complete sets the kind of a finding, and limits its cause and its time.
+// complete sets the kind and the project of a finding, and limits its cause and its time.
 func (s *search) complete(f *Finding) {
 	f.Kind = s.kindOf(f.Key)
+	f.part = s.part(f.Key)
 	f.Cause = clip(f.Cause)
 	f.Since = s.past(f.Since)
 }

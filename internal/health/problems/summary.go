@@ -51,7 +51,7 @@ func summaryOf(workload api.Key, pod *Finding, summary string) *Finding {
 		Key:     workload,
 		Reason:  pod.Reason,
 		Since:   pod.Since,
-		Cause:   "pod " + pod.Name + ": " + pod.Cause,
+		Cause:   podPrefix(pod) + pod.Cause,
 		Advice:  pod.Advice,
 		Remedy:  pod.Remedy,
 		Log:     pod.Log,
@@ -59,7 +59,18 @@ func summaryOf(workload api.Key, pod *Finding, summary string) *Finding {
 		sources: append(slices.Clone(pod.sources), pod.Key),
 		brief:   summary,
 		detail:  pod,
+
+		container:   pod.container,
+		checkOutput: pod.checkOutput,
 	}
+}
+
+// podPrefix names a pod in the cause of its workload. The users of Compose never see that name.
+func podPrefix(pod *Finding) string {
+	if pod.part.project != nil {
+		return ""
+	}
+	return "pod " + pod.Name + ": "
 }
 
 // comparePods orders findings by how much they say about their workload, and then by age.

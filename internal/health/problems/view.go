@@ -90,12 +90,12 @@ func problemOf(root *Finding, group []*Finding, may MayRead) Problem {
 		p.Advice = hidden.GetAdvice()
 		p.Remedy = hidden.GetRemedy()
 	}
-	seen := map[api.Key]bool{shown.Key: true}
+	seen := map[api.Key]bool{shown.identity(): true}
 	for _, f := range slices.Backward(group) { // the last consequences are those that people notice
-		if seen[f.Key] || f == shown.detail {
+		if seen[f.identity()] || f == shown.detail {
 			continue
 		}
-		seen[f.Key] = true
+		seen[f.identity()] = true
 		p.ConsequenceCount++
 		if len(p.Consequences) < maxConsequences {
 			p.Consequences = append(p.Consequences, f.subject())
@@ -139,13 +139,25 @@ func chainFrom(f *Finding, may MayRead) *wherryv1.Chain {
 		if f.Resource == pods && f.Parent.detail != nil && f.Parent.Parent == nil {
 			break // the workload would only repeat the cause of a pod
 		}
+		if f.part.workload == f.Parent.identity() && may(f.Parent.Key) { // of the objects of one service, the last knows most
+			chain.Steps = chain.Steps[:len(chain.Steps)-1]
+		}
 		chain.Steps = append(chain.Steps, f.Parent.describe(may))
 	}
 	return chain
 }
 
+// identity is the same for all objects of a Compose service.
+func (f *Finding) identity() api.Key { return cmp.Or(f.part.workload, f.Key) }
+
 func (f *Finding) subject() *wherryv1.Subject {
-	return &wherryv1.Subject{Kind: f.Kind, Namespace: f.Namespace, Name: f.Name}
+	return &wherryv1.Subject{
+		Kind:      f.Kind,
+		Namespace: f.Namespace,
+		Name:      f.Name,
+		Project:   f.part.project.GetName(),
+		Service:   f.part.service(f.container).Name,
+	}
 }
 
 // severity returns that of the root cause, which is none if the root cause is no problem.
@@ -184,12 +196,15 @@ func (f *Finding) describe(may MayRead) *wherryv1.Problem {
 		advice = f.Advice
 		command = f.Remedy
 		p.Log = f.Log
+		if len(f.checkOutput) > 0 && may(keyOf(events, f.Namespace, "")) {
+			p.CheckOutput = f.checkOutput
+		}
 		if u := f.unverified; u != nil && !may.all(u.sources) {
 			advice = u.advice
 			command = u.remedy
 		}
 	case f.detail != nil && may(f.detail.Key):
-		p.Cause = "pod " + f.detail.Name + ": " + f.detail.brief
+		p.Cause = podPrefix(f.detail) + f.detail.brief
 	default:
 		p.Cause = f.brief
 	}

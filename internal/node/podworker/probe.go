@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/node/probes"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
@@ -161,7 +162,7 @@ func (r *prober) recordOutcome(
 	r.metrics.count(p.pod, c.name, k, o)
 	switch o.Result {
 	case probes.Failure:
-		p.event(corev1.EventTypeWarning, "Unhealthy", fmt.Sprintf("%s probe failed: %s", k, o.Output))
+		p.event(corev1.EventTypeWarning, "Unhealthy", messages.ProbeFailed(string(k), o.Output))
 	case probes.Warning:
 		p.event(corev1.EventTypeWarning, "ProbeWarning", fmt.Sprintf("%s probe warning: %s", k, o.Output))
 	case probes.Unknown:

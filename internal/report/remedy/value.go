@@ -140,6 +140,9 @@ func (v *Value) add(kind wherryv1.ArgumentPart_Type, text string) {
 	}
 }
 
+// Valid reports whether the value has passed its validation.
+func (v Value) Valid() bool { return !v.invalid }
+
 // String returns the text without quoting.
 func (v Value) String() string {
 	var text strings.Builder

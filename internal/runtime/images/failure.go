@@ -95,7 +95,8 @@ func (e *refusal) Error() string {
 	}
 	switch kind := e.kind(); {
 	case kind == apierr.ErrNotFound:
-		remedy = "check the image's name and tag, or import the image with `wherry image import`"
+		return fmt.Sprintf("%s does not have %s (%d %s): check the image's name and tag, or import the image with `wherry image import`",
+			e.host, e.what, e.status, e.said)
 	case kind == apierr.ErrUnauthorized && e.login == "":
 		remedy = "check the image's name; if the image is private, name a Secret with a login for this registry in imagePullSecrets"
 	case kind == apierr.ErrUnauthorized:

@@ -115,7 +115,7 @@ func Wherry() Rules {
 			api api/documents api/budget
 			 volumestate/claims api/expression image/imagearchive api/placement api/podspec api/podstate api/support
 			api/autoupdate nodeapi/diagnostics nodeapi/endedpods nodeapi/registration report network/vip raftstore/raftlog reconcile/owner`,
-			`volumestate/hostdirs`,
+			`api/sites volumestate/hostdirs`,
 			`api/deviceclaims api/rights report/remedy report/routepages volumestate/points volumestate/secondaries`,
 			// Contracts and mechanisms.
 			`nodeapi/assignment api/catalog routecompiler/gateways image/imports api/kinds/* settings
