@@ -251,7 +251,8 @@ func (r *recovery) examine(obstacle error) (done, up bool) {
 
 var (
 	// showsMore matches the remedies that change nothing.
-	showsMore = regexp.MustCompile(`^wherry( compose -p \S+)?( -n \S+)? (ps|logs|describe|events|get|status|top|history|volume list|backup list)\b`)
+	showsMore = regexp.MustCompile(
+		`^wherry( compose -p \S+)?( -n \S+)? (ps|logs|describe|events|get|status|top|history|volume list|backup list)\b`)
 	// needsPerson matches the remedies that cannot run as printed: those with words to replace, with an editor, or for another machine.
 	needsPerson = regexp.MustCompile(`\b[A-Z]{3,}\b|^wherry( -n \S+)? edit | up -d$|^ssh |^$`)
 	lacksSpace  = regexp.MustCompile(`\b(space|room|storage)\b|keeps deleted or replaced data`)

@@ -192,7 +192,7 @@ func (u *call) do(line string, err error) bool {
 }
 
 var (
-	restoreCommand = regexp.MustCompile(`^wherry( -n \S+)? restore\b`)
+	restoreCommand = regexp.MustCompile(`^wherry( compose -p \S+)?( -n \S+)? restore\b`)
 	// importCommand matches an import, with its claim and its archive.
 	importCommand = regexp.MustCompile(`volume import (\S+) (\S+)`)
 )

@@ -227,6 +227,14 @@ func completeSuggestions(root *cobra.Command) {
 		"join":      "cluster join",
 		"init":      "cluster create",
 		"dashboard": "ui",
+		"ps":        "compose ps",
+		"ls":        "compose ls",
+		"up":        "compose up",
+		"down":      "compose down",
+		"start":     "compose start",
+		"stop":      "compose stop",
+		"restart":   "compose restart",
+		"pull":      "compose pull",
 		"token":     "cluster token",
 	}
 	for word, meant := range moved {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
 func (c *composeCommands) stop() *cobra.Command {
@@ -110,12 +112,13 @@ func (c *composeCommands) printContainers(rows []deploy.Container, format string
 	}
 	const commandWidth = 20
 	w := newTable(c.Out)
-	fmt.Fprintln(w, "NAME\tIMAGE\tCOMMAND\tSERVICE\tCREATED\tSTATUS\tPORTS")
+	fmt.Fprintln(w, "NAME\tIMAGE\tCOMMAND\tSERVICE\tCREATED\tSTATUS\tPORTS\tURLS")
 	for _, row := range rows {
 		if command := []rune(row.Command); len(command) > commandWidth && !noTrunc {
 			row.Command = string(command[:commandWidth-1]) + "…"
 		}
-		printRow(w, row.Name, row.Image, strconv.Quote(row.Command), row.Service, row.RunningFor, row.Status, row.Ports)
+		printRow(w, row.Name, row.Image, strconv.Quote(row.Command), row.Service, row.RunningFor, row.Status, row.Ports,
+			strings.Join(row.URLs, " "))
 	}
 	return w.Flush()
 }
@@ -145,9 +148,12 @@ func (c *composeCommands) ls() *cobra.Command {
 			return json.NewEncoder(c.Out).Encode(append([]deploy.Summary{}, rows...))
 		}
 		w := newTable(c.Out)
-		fmt.Fprintln(w, "NAME\tSTATUS\tCONFIG FILES\tNAMESPACE\tNODE")
+		fmt.Fprintln(w, "NAME\tSTATUS\tCONFIG FILES\tNODE")
 		for _, row := range rows {
-			printRow(w, row.Name, row.Status, row.ConfigFiles, row.Namespace, row.Node)
+			if row.Namespace != translate.Namespace(row.Name) {
+				row.Name += " (-n " + row.Namespace + ")"
+			}
+			printRow(w, row.Name, row.Status, row.ConfigFiles, row.Node)
 		}
 		return w.Flush()
 	})

@@ -63,15 +63,19 @@ func addEndedLogs(root *cobra.Command, s *session) {
 		case e.list || e.uid != "":
 			cmdutil.CheckErr(errors.New("--list and --uid need --ended"))
 		default:
+			cmdutil.BehaviorOnFatal(func(failure string, code int) { fatal(s.pointToComposeLogs(cmd.Context(), args, failure), code) })
 			kubectl(cmd, args)
 		}
 	}
 }
 
-// withEndedHint adds a hint to the error with which kubectl's logs reports that an object does not exist. No other
-// command words its error so.
+// logsNotFound matches the error with which kubectl's logs reports that an object does not exist. No other command words its
+// error so.
+var logsNotFound = regexp.MustCompile(`^error: error from server \(NotFound\): .* in namespace "`)
+
+// withEndedHint adds a hint to logsNotFound.
 func withEndedHint(text string) string {
-	if !regexp.MustCompile(`^error: error from server \(NotFound\): .* in namespace "`).MatchString(text) {
+	if !logsNotFound.MatchString(text) {
 		return text
 	}
 	return strings.TrimSuffix(text, "\n") + "\nTo see the logs of pods that were deleted, add --ended."

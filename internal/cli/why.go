@@ -24,26 +24,29 @@ import (
 
 func whyCommand(s *session) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "why KIND/NAME|DIRECTORY",
+		Use:   "why KIND/NAME|DIRECTORY|SERVICE|PROJECT",
 		Short: "Follow the trouble of an object to its root cause",
 		Long: "Follow the trouble of an object to its root cause, and show the remedy. " +
-			"The exit code is 1 if the object has a problem.",
+			"A name alone is that of a Compose project or service. The exit code is 1 if the object has a problem.",
 		Example:           "  wherry why ingress/photos -n home\n  wherry why httproute/photos -n home\n  wherry why node/n2\n  wherry why member/c1",
 		Args:              cobra.RangeArgs(1, 2),
 		ValidArgsFunction: utilcompletion.ResourceTypeAndNameCompletionFunc(cmdutil.NewFactory(s.flags)),
 	}
 	return s.onConnection(cmd, func(ctx context.Context, conn *grpc.ClientConn, args []string) error {
 		subject := strings.Join(args, "/")
-		request, err := explainRequest(s.flags, subject)
-		if err != nil {
-			return err
-		}
 		limit, err := s.statusLimit()
 		if err != nil {
 			return err
 		}
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
+		if !strings.Contains(subject, "/") && !strings.HasPrefix(subject, ".") && subject != "cluster" {
+			return s.whyInCompose(ctx, wherryv1.NewStatusClient(conn), subject)
+		}
+		request, err := explainRequest(s.flags, subject)
+		if err != nil {
+			return err
+		}
 		resp, err := wherryv1.NewStatusClient(conn).ExplainObject(ctx, request)
 		if err == nil {
 			err = showChains(ctx, newProblemPrinter(s), subject, resp)

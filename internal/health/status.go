@@ -59,9 +59,6 @@ func (s *Server) GetStatus(
 	if resp.ImageUpdates, err = v.imageUpdates(snap); err != nil { // a note must not hide the problems
 		s.Log.Warn("read the results of image checks failed", "err", err)
 	}
-	for _, u := range resp.ImageUpdates {
-		problems.NameInProject(snap, u.GetWorkload(), u.GetContainer())
-	}
 	if may(api.Key{Resource: problems.Members}) {
 		resp.Members = v.members()
 		resp.LastBackupTime = prototime.Stamp(found.LastBackup)

@@ -23,6 +23,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/cluster/record"
+	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/image/imagereport"
 	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/settings"
@@ -138,6 +139,9 @@ func Stored(snap *store.Snapshot, selected func(api.Key) bool) ([]*wherryv1.Imag
 		if s.workload != nil && s.workload.watched() && selected(s.Workload) {
 			updates = append(updates, describe(s.workload, s.workload.stillValid(s.result))...)
 		}
+	}
+	for _, u := range updates {
+		problems.NameInProject(snap, u.GetWorkload(), u.GetContainer())
 	}
 	return ordered(updates), nil
 }

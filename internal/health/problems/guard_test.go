@@ -213,4 +213,4 @@ func TestNoRestoreBypassesThePlanner(t *testing.T) {
 	}
 }
 
-var restoreCommand = regexp.MustCompile(`wherry( -n \S+)? restore`)
+var restoreCommand = regexp.MustCompile(`wherry( compose -p \S+)?( -n \S+)? restore`)

@@ -88,6 +88,9 @@ func fixtures() map[string]patch {
 			all[file+": "+name] = merged(merged(healthy(), orEmpty(cases()[like])), fault).(patch)
 		}
 	}
+	for _, name := range []string{"container crashes", "container without its image", "container without its Secret"} {
+		all["a project: "+name] = merged(merged(healthy(), asProject()), cases()[name]).(patch)
+	}
 	return all
 }
 

@@ -83,6 +83,9 @@ func partOf(snap *store.Snapshot, project *wherryv1.ComposeProject, key api.Key)
 	if !exists || r.Index.Labels[projects.ProjectLabel] != project.GetName() {
 		return part{}
 	}
+	if key.Resource == services && !projects.Created("Service", key.Name, r.Index.Labels) { // `wherry expose` copies the labels
+		return part{}
+	}
 	for _, resource := range []string{deployments, jobs} {
 		workload := keyOf(resource, key.Namespace, r.Index.Labels[projects.ServiceLabel])
 		if _, exists := snap.Raw().Get(workload); exists {

@@ -63,7 +63,8 @@ func (p *preflight) checkOwners() {
 		switch live := p.objects[keyOf(o)]; {
 		case live == nil:
 		case !p.scope.owns(live) || isCopy(live):
-			p.found.refuse("%v exists, and is not of this project: rename the service, or delete that object", keyOf(o))
+			p.found.refuse("%s %s/%s exists, and is not of this project: rename the service, or delete that object",
+				o.GetKind(), o.GetNamespace(), o.GetName())
 		case live.GetDeletionTimestamp() != nil:
 			p.found.refuse("%v is being deleted: repeat the command when it is gone", keyOf(o))
 		}

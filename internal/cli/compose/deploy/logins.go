@@ -15,6 +15,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api/projects"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cli/compose/docker"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
@@ -103,6 +104,9 @@ func (p *imagePlan) obtain(ctx context.Context, name string, mode wherryv1.Image
 		return image, errors.Join(pullErr, err)
 	}
 	if !local.Has(registry) {
+		if errors.Is(pullErr, apierr.ErrNotFound) || errors.Is(pullErr, apierr.ErrUnavailable) { // no registry has asked for a login
+			return image, pullErr
+		}
 		return image, fmt.Errorf("%w\n  (for a private image, it is enough to run `docker login %s` as this user)", pullErr, registry)
 	}
 	login, err := local.Get(ctx, registry)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/filter"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
 )
@@ -148,4 +149,23 @@ func (l *logReader) tail(ctx context.Context, c instance) string {
 		return ""
 	}
 	return "; its log ends with:\n  " + strings.ReplaceAll(strings.TrimSpace(string(text)), "\n", "\n  ")
+}
+
+// checkOutput returns what the failing health check of a container has printed last, for an error message.
+func (l *logReader) checkOutput(ctx context.Context, c instance) string {
+	if c.status.State.Running == nil || c.status.Ready {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	options := metav1.ListOptions{FieldSelector: "reason=Unhealthy,involvedObject.uid=" + string(c.pod.UID)}
+	list, err := l.kube.CoreV1().Events(l.namespace).List(ctx, options)
+	if err != nil {
+		return fmt.Sprintf("; the output of its check cannot be read (%v)", err)
+	}
+	if len(list.Items) == 0 {
+		return ""
+	}
+	last := slices.MaxFunc(list.Items, func(a, b corev1.Event) int { return a.LastTimestamp.Compare(b.LastTimestamp.Time) })
+	return fmt.Sprintf("; its check prints %q", strings.TrimSpace(messages.ProbeOutput(last.Message)))
 }

@@ -7,9 +7,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/wherry-project/wherry/internal/api/projects"
 )
 
-const recordPath = "configmaps/shop/" + recordName
+const recordPath = "configmaps/shop/" + projects.RecordName
 
 func TestCopiedDirectoryStaysInItsClaimWithoutRecord(t *testing.T) {
 	t.Parallel()

@@ -165,7 +165,7 @@ func (p *objectPlan) workloadOf(t translate.Workload) (*workload, error) {
 	if err != nil {
 		return nil, err
 	}
-	typed.SetAnnotations(merged(typed.GetAnnotations(), map[string]string{servicesAnnotation: string(text)}))
+	typed.SetAnnotations(merged(typed.GetAnnotations(), map[string]string{projects.ServicesAnnotation: string(text)}))
 	o, err := hashed(typed)
 	if err != nil {
 		return nil, err

@@ -11,11 +11,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
+	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -83,7 +86,7 @@ func (p *portCheck) checkHostPorts(ctx context.Context, templates []*workload) e
 		})
 		for _, port := range ports {
 			if stays && podstate.Active(pod) && port.conflictsWithAny(taken) {
-				p.refusePort(port, "pod "+pod.Namespace+"/"+pod.Name, "publish another port")
+				p.refusePort(port, holderOf(pod), "publish another port")
 			}
 		}
 	}
@@ -157,4 +160,15 @@ func (p *portCheck) checkProgramPorts(ctx context.Context, ports []publishedPort
 		p.refusePort(port, "a program of the node", "stop the program, which `ss -ltup` names there, or publish another port")
 	}
 	return nil
+}
+
+// holderOf names a pod that has a port, as its own user knows it.
+func holderOf(pod *corev1.Pod) string {
+	return report.Name(&wherryv1.Subject{
+		Kind:      "Pod",
+		Namespace: pod.Namespace,
+		Name:      pod.Name,
+		Project:   pod.Labels[projects.ProjectLabel],
+		Service:   pod.Labels[projects.ServiceLabel],
+	})
 }

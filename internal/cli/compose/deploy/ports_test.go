@@ -21,7 +21,7 @@ func TestPortsThatTheNodeWouldNotServeAreRefused(t *testing.T) {
 	const file = `services: {a: {image: app, ports: ["53:53", "127.0.0.1:80:80", "81:81"]}}`
 	w.up(file, o)
 	_, err := w.project().Run(t.Context(), w.load(file), RunOptions{Service: "a", ServicePorts: true})
-	w.refused(err, "allocated to pod shop/a-")
+	w.refused(err, "allocated to service a of project shop")
 }
 
 func TestPortOfAProgramThatHasJustEnded(t *testing.T) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -14,10 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
-	"k8s.io/client-go/kubernetes"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
-	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/filter"
 )
 
@@ -31,6 +28,8 @@ type Container struct {
 	State, Health, Status string
 	ExitCode              int
 	Ports                 string
+	// URLs says where a browser reaches the container.
+	URLs []string `json:",omitempty"`
 }
 
 // Containers lists the containers of the named services, or of all services, by name.
@@ -39,10 +38,11 @@ func (p *Project) Containers(ctx context.Context, services []string) ([]Containe
 	if err != nil {
 		return nil, err
 	}
-	balanced, err := p.loadBalancers(ctx, s)
+	entrances, err := p.store.readEntrances(ctx)
 	if err != nil {
 		return nil, err
 	}
+	balanced := p.loadBalancers(entrances.services)
 	var rows []Container
 	for _, w := range s.workloads {
 		for i, service := range w.Services {
@@ -51,6 +51,9 @@ func (p *Project) Containers(ctx context.Context, services []string) ([]Containe
 				row := p.describe(c, time.Now())
 				if ports := balanced[w.GetName()]; len(ports) > 0 && i == 0 && row.State == "running" {
 					row.Ports = strings.TrimSuffix(strings.Join(ports, ", ")+", "+row.Ports, ", ")
+				}
+				if i == 0 && row.State == "running" { // the first service has the network
+					row.URLs = entrances.urls(c.pod)
 				}
 				rows = append(rows, row)
 			}
@@ -98,6 +101,9 @@ func (p *Project) describe(c instance, now time.Time) Container {
 		row.State = "running"
 		row.Health = c.health(spec, now.Sub(run.StartedAt.Time))
 		row.Status = "Up " + since(run.StartedAt) + healthSuffixes[row.Health]
+		if podstate.CrashLoops(c.status, now) {
+			row.Status += fmt.Sprintf(" (keeps exiting with %d)", podstate.LastRun(c.status).ExitCode)
+		}
 		row.Ports = published(spec)
 	case exit != nil:
 		row.State = "restarting"
@@ -160,45 +166,3 @@ func (p *Project) Running(ctx context.Context, name string, index int) (pod, con
 	}
 	return "", "", fmt.Errorf("service %q is not running", name)
 }
-
-// Summary is a row of `ls`.
-type Summary struct {
-	Name, Status, ConfigFiles, Namespace, Node string
-	Running                                    bool `json:"-"`
-}
-
-// List returns the projects in a namespace, or in all namespaces.
-func List(ctx context.Context, kube kubernetes.Interface, namespace string) ([]Summary, error) {
-	all, err := records(ctx, kube, namespace)
-	if err != nil {
-		return nil, err
-	}
-	pods, err := kube.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{LabelSelector: projects.ProjectLabel})
-	if err != nil {
-		return nil, err
-	}
-	var rows []Summary
-	for _, r := range all {
-		counts := map[string]int{}
-		for i := range pods.Items {
-			if pod := &pods.Items[i]; pod.Namespace == r.namespace {
-				counts[cmp.Or(phaseStates[pod.Status.Phase], "exited")]++
-			}
-		}
-		var states []string
-		for _, state := range slices.Sorted(maps.Keys(counts)) {
-			states = append(states, fmt.Sprintf("%s(%d)", state, counts[state]))
-		}
-		rows = append(rows, Summary{
-			Name:        r.Project,
-			Status:      cmp.Or(strings.Join(states, ", "), "down"),
-			ConfigFiles: strings.Join(r.Last.Files, ","),
-			Namespace:   r.namespace,
-			Node:        r.Node,
-			Running:     counts["running"]+counts["created"] > 0,
-		})
-	}
-	return rows, nil
-}
-
-var phaseStates = map[corev1.PodPhase]string{corev1.PodPending: "created", corev1.PodRunning: "running"}

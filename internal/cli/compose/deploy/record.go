@@ -17,11 +17,8 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
-// The ConfigMap with the record, and its key.
-const (
-	recordName = "wherry-compose"
-	recordKey  = "record.json"
-)
+// recordKey is the key of the record in the ConfigMap projects.RecordName.
+const recordKey = "record.json"
 
 // record is what later commands need to know of earlier ones.
 type record struct {
@@ -119,7 +116,7 @@ type located struct {
 func records(ctx context.Context, kube kubernetes.Interface, namespace string) ([]located, error) {
 	list, err := kube.CoreV1().ConfigMaps(namespace).List(ctx, metav1.ListOptions{
 		LabelSelector: projects.ProjectLabel,
-		FieldSelector: "metadata.name=" + recordName,
+		FieldSelector: "metadata.name=" + projects.RecordName,
 	})
 	if err != nil {
 		return nil, err

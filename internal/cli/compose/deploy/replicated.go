@@ -101,17 +101,10 @@ func (p *portCheck) checkLoadBalancers(ctx context.Context) error {
 }
 
 // loadBalancers returns the addresses and ports of a replicated project's load balancers, by workload, in the format of `ps`.
-func (p *Project) loadBalancers(ctx context.Context, s *state) (map[string][]string, error) {
-	if !s.record.Replicated {
-		return nil, nil
-	}
-	list, err := p.Kube.CoreV1().Services(p.Namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
+func (p *Project) loadBalancers(services []corev1.Service) map[string][]string {
 	all := map[string][]string{}
-	for i := range list.Items {
-		service := &list.Items[i]
+	for i := range services {
+		service := &services[i]
 		if !p.scope.owns(service) || !isLoadBalancer(service) {
 			continue
 		}
@@ -128,5 +121,5 @@ func (p *Project) loadBalancers(ctx context.Context, s *state) (map[string][]str
 			}
 		}
 	}
-	return all, nil
+	return all
 }

@@ -66,7 +66,7 @@ func TestReplicatedProjectOutlivesItsNode(t *testing.T) {
 		t.Errorf("an up without the project's node has written %q", log)
 	}
 	w.mu.Lock()
-	delete(w.objects, "configmaps/shop/"+recordName)
+	delete(w.objects, "configmaps/shop/"+projects.RecordName)
 	w.mu.Unlock()
 	if log := w.up(site, UpOptions{}); slices.ContainsFunc(log, changesPods) {
 		t.Errorf("an up without the record has written %q", log)

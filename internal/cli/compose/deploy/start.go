@@ -15,6 +15,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/filter"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 const (
@@ -174,8 +175,7 @@ func (s *starter) await(ctx context.Context, w *workload, of service, condition 
 		}
 		replicasOverdue := len(current) < w.Replicas && time.Since(began) > startLimit
 		if time.Since(hadPod) > placementLimit || replicasOverdue {
-			return false, fmt.Errorf("service %s lacks a pod: see `wherry why %s/%s -n %s`",
-				of.Name, strings.ToLower(w.GetKind()), w.GetName(), s.Namespace)
+			return false, fmt.Errorf("service %s gets no container: see `wherry why %[1]s`", of.Name)
 		}
 		return met >= w.Replicas, nil
 	}
@@ -186,7 +186,7 @@ func (s *starter) await(ctx context.Context, w *workload, of service, condition 
 	}
 	err := s.watcher.watch(ctx, check)
 	if err != nil && culprit != nil {
-		return fmt.Errorf("%w%s", err, s.logs.tail(ctx, *culprit))
+		return fmt.Errorf("%w%s%s", err, s.logs.checkOutput(ctx, *culprit), s.logs.tail(ctx, *culprit))
 	}
 	return err
 }
@@ -226,8 +226,7 @@ func (c instance) meets(condition string, waited time.Duration) (bool, error) {
 	case c.status.Ready:
 		return true, nil
 	case waited > cmp.Or(c.Unhealthy, startLimit):
-		return false, fmt.Errorf("is unhealthy after %v (`wherry -n %s events --for pod/%s` has the output of its check)",
-			cmp.Or(c.Unhealthy, startLimit), c.pod.Namespace, c.pod.Name)
+		return false, fmt.Errorf("is unhealthy after %v", cmp.Or(c.Unhealthy, startLimit))
 	default:
 		return false, nil
 	}
@@ -242,7 +241,7 @@ func (c instance) startFailure(waited time.Duration) error {
 		case exit != nil && exit.Reason == "StartError":
 			return fmt.Errorf("cannot start: %s", exit.Message)
 		case slices.Contains(fatalReasons, other.waitingReason()):
-			return fmt.Errorf("cannot start: %s: %s", s.State.Waiting.Reason, s.State.Waiting.Message)
+			return fmt.Errorf("cannot start: %s: %s", s.State.Waiting.Reason, report.InComposeTerms(s.State.Waiting.Message))
 		case s.Name != c.Container && other.waitingReason() == "CrashLoopBackOff" && c.pod.Status.Phase == corev1.PodPending:
 			return fmt.Errorf("cannot start, because %s fails: see `wherry -n %s logs %s -c %[1]s`", s.Name, c.pod.Namespace, c.pod.Name)
 		}
@@ -252,9 +251,9 @@ func (c instance) startFailure(waited time.Duration) error {
 	case c.status.State.Running != nil || c.exit() != nil:
 		return nil
 	case podstate.Done(c.pod):
-		return fmt.Errorf("cannot start: pod %s has failed: %s %s", c.pod.Name, c.pod.Status.Reason, c.pod.Status.Message)
+		return fmt.Errorf("cannot start: %s %s", c.pod.Status.Reason, report.InComposeTerms(c.pod.Status.Message))
 	case blocked && waited > placementLimit, waited > startLimit:
-		return fmt.Errorf("has not started: %s; see `wherry why pod/%s -n %s`", c.delay(), c.pod.Name, c.pod.Namespace)
+		return fmt.Errorf("has not started: %s; see `wherry why %s`", c.delay(), c.Name)
 	default:
 		return nil
 	}
@@ -272,9 +271,11 @@ func (c instance) delay() string {
 	scheduled := podstate.Condition(c.pod, corev1.PodScheduled)
 	switch waiting := c.status.State.Waiting; {
 	case scheduled != nil && scheduled.Status == corev1.ConditionFalse:
-		return scheduled.Message
+		return report.InComposeTerms(scheduled.Message)
+	case c.waitingReason() == "PodInitializing":
+		return "waiting for its hooks or dependencies"
 	case waiting != nil:
-		return strings.TrimSuffix(waiting.Reason+": "+waiting.Message, ": ")
+		return strings.TrimSuffix(waiting.Reason+": "+report.InComposeTerms(waiting.Message), ": ")
 	case c.status.State.Running != nil && !c.status.Ready:
 		return "not healthy yet"
 	default:

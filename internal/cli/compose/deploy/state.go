@@ -45,7 +45,12 @@ type key struct{ kind, namespace, name string }
 
 func keyOf(o *object) key { return key{o.GetKind(), o.GetNamespace(), o.GetName()} }
 
-func (k key) String() string { return k.kind + " " + k.namespace + "/" + k.name }
+func (k key) String() string {
+	if k.kind == deploymentKind || k.kind == jobKind {
+		return "service " + k.name
+	}
+	return k.kind + " " + k.namespace + "/" + k.name
+}
 
 // client returns the client for the key's kind and namespace.
 func (k key) client(all dynamic.Interface) dynamic.ResourceInterface {

@@ -45,7 +45,7 @@ func (p *stateStore) read(ctx context.Context, kinds ...string) (*state, error) 
 		return err
 	})
 	g.Go(func() (err error) {
-		s.stored, err = optional(core.ConfigMaps(p.scope.namespace).Get(reading, recordName, metav1.GetOptions{}))
+		s.stored, err = optional(core.ConfigMaps(p.scope.namespace).Get(reading, projects.RecordName, metav1.GetOptions{}))
 		return err
 	})
 	g.Go(func() error {
@@ -163,7 +163,7 @@ func (p *stateStore) save(ctx context.Context, s *state) error {
 	}
 	client := p.kube.CoreV1().ConfigMaps(p.scope.namespace)
 	next := &corev1.ConfigMap{
-		ObjectMeta: metav1.ObjectMeta{Name: recordName, Labels: map[string]string{projects.ProjectLabel: p.scope.label()}},
+		ObjectMeta: metav1.ObjectMeta{Name: projects.RecordName, Labels: map[string]string{projects.ProjectLabel: p.scope.label()}},
 		Data:       map[string]string{recordKey: string(text)},
 	}
 	switch {
@@ -188,7 +188,7 @@ func (p *stateStore) save(ctx context.Context, s *state) error {
 // checkRecord fails if another command has changed the record since s was read. A plan that has waited could otherwise return
 // a service to data that have moved since.
 func (p *stateStore) checkRecord(ctx context.Context, s *state) error {
-	now, err := optional(p.kube.CoreV1().ConfigMaps(p.scope.namespace).Get(ctx, recordName, metav1.GetOptions{}))
+	now, err := optional(p.kube.CoreV1().ConfigMaps(p.scope.namespace).Get(ctx, projects.RecordName, metav1.GetOptions{}))
 	if err == nil && !sameRecord(now, s.stored) {
 		return p.overtaken()
 	}

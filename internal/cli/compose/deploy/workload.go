@@ -20,16 +20,13 @@ import (
 )
 
 const (
-	// servicesAnnotation describes the Compose services of a Deployment or Job, as JSON, for the commands that work
-	// without the Compose file.
-	servicesAnnotation = "compose.wherry.dev/services"
 	// restartingAnnotation marks a workload that `wherry compose restart` has stopped, so that `logs -f` waits for its start.
 	restartingAnnotation = "compose.wherry.dev/restarting"
 	// hashKey has a hash of what `wherry compose up` has applied: a label of an object, and an annotation of a pod.
 	hashKey = "compose.wherry.dev/hash"
 )
 
-// description is the value of servicesAnnotation.
+// description is the value of projects.ServicesAnnotation.
 type description struct {
 	Replicas int `json:"replicas"`
 	// Services has several entries if services share a network.
@@ -94,7 +91,7 @@ func parseWorkload(o *object) (*workload, error) {
 			w.failed = true
 		}
 	}
-	text, described := o.GetAnnotations()[servicesAnnotation]
+	text, described := o.GetAnnotations()[projects.ServicesAnnotation]
 	if !described { // the output of convert
 		name := cmp.Or(o.GetLabels()[projects.ServiceLabel], o.GetName())
 		w.Replicas = 1
@@ -102,7 +99,7 @@ func parseWorkload(o *object) (*workload, error) {
 		return w, nil
 	}
 	if err := json.Unmarshal([]byte(text), &w.description); err != nil || len(w.Services) == 0 {
-		return nil, fmt.Errorf("the annotation %s is damaged: remove it", servicesAnnotation)
+		return nil, fmt.Errorf("the annotation %s is damaged: remove it", projects.ServicesAnnotation)
 	}
 	return w, nil
 }

@@ -247,7 +247,11 @@ func (o Options) load(ctx context.Context, in *inputs, sources writtenSources) (
 	if !o.namesFiles() {
 		in.add(options.ConfigPaths...)
 	}
-	return options.LoadProject(ctx)
+	loaded, err := options.LoadProject(ctx)
+	if err != nil {
+		return nil, cmp.Or(misspelt(slices.Sorted(maps.Keys(in.dirsOf))), err)
+	}
+	return loaded, nil
 }
 
 // resolve enables the named services, and reads the files with the variables and labels of all enabled services.

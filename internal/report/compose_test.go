@@ -1,0 +1,11 @@
+package report
+
+import "testing"
+
+func TestInComposeTerms(t *testing.T) {
+	const kept = "the image my/pod:1 on pod.example, \"a pod\", `wherry top pods`, podman, pod-a, Pod Security"
+	got := InComposeTerms("the pod's Deployment has no pods. " + kept)
+	if want := "the container's service has no containers. " + kept; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
