@@ -162,7 +162,7 @@ func (x ArgumentPart_Type) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ArgumentPart_Type.Descriptor instead.
 func (ArgumentPart_Type) EnumDescriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{10, 0}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{11, 0}
 }
 
 // The request of GetStatus.
@@ -245,9 +245,14 @@ type GetStatusResponse struct {
 	// The number of directories that should be backed up, and have never been.
 	UnprotectedDirectoryCount int32 `protobuf:"varint,14,opt,name=unprotected_directory_count,json=unprotectedDirectoryCount,proto3" json:"unprotected_directory_count,omitempty"`
 	// The paths of nodes to which pods write, and which are not backed up; at most 500.
-	OmittedPaths  []*OmittedPath `protobuf:"bytes,15,rep,name=omitted_paths,json=omittedPaths,proto3" json:"omitted_paths,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	OmittedPaths []*OmittedPath `protobuf:"bytes,15,rep,name=omitted_paths,json=omittedPaths,proto3" json:"omitted_paths,omitempty"`
+	// The Compose projects whose pods the user may list, at most 500.
+	Projects []*ComposeProject `protobuf:"bytes,16,rep,name=projects,proto3" json:"projects,omitempty"`
+	// The pods of the Compose projects. Absent without projects, and if the user also sees
+	// the pods of other applications.
+	ComposeContainers *Count `protobuf:"bytes,17,opt,name=compose_containers,json=composeContainers,proto3" json:"compose_containers,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *GetStatusResponse) Reset() {
@@ -385,6 +390,84 @@ func (x *GetStatusResponse) GetOmittedPaths() []*OmittedPath {
 	return nil
 }
 
+func (x *GetStatusResponse) GetProjects() []*ComposeProject {
+	if x != nil {
+		return x.Projects
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetComposeContainers() *Count {
+	if x != nil {
+		return x.ComposeContainers
+	}
+	return nil
+}
+
+// ComposeProject is an application that `wherry compose up` has installed.
+type ComposeProject struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The project's name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The namespace with its objects.
+	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Compose has created the namespace for the project.
+	OwnNamespace  bool `protobuf:"varint,3,opt,name=own_namespace,json=ownNamespace,proto3" json:"own_namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ComposeProject) Reset() {
+	*x = ComposeProject{}
+	mi := &file_wherry_v1_status_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ComposeProject) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ComposeProject) ProtoMessage() {}
+
+func (x *ComposeProject) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_status_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ComposeProject.ProtoReflect.Descriptor instead.
+func (*ComposeProject) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ComposeProject) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ComposeProject) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ComposeProject) GetOwnNamespace() bool {
+	if x != nil {
+		return x.OwnNamespace
+	}
+	return false
+}
+
 // Count counts the objects of one kind that the user may read.
 type Count struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -398,7 +481,7 @@ type Count struct {
 
 func (x *Count) Reset() {
 	*x = Count{}
-	mi := &file_wherry_v1_status_proto_msgTypes[2]
+	mi := &file_wherry_v1_status_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -410,7 +493,7 @@ func (x *Count) String() string {
 func (*Count) ProtoMessage() {}
 
 func (x *Count) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[2]
+	mi := &file_wherry_v1_status_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -423,7 +506,7 @@ func (x *Count) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Count.ProtoReflect.Descriptor instead.
 func (*Count) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{2}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Count) GetReady() int32 {
@@ -459,7 +542,7 @@ type MemberState struct {
 
 func (x *MemberState) Reset() {
 	*x = MemberState{}
-	mi := &file_wherry_v1_status_proto_msgTypes[3]
+	mi := &file_wherry_v1_status_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -471,7 +554,7 @@ func (x *MemberState) String() string {
 func (*MemberState) ProtoMessage() {}
 
 func (x *MemberState) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[3]
+	mi := &file_wherry_v1_status_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -484,7 +567,7 @@ func (x *MemberState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberState.ProtoReflect.Descriptor instead.
 func (*MemberState) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{3}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *MemberState) GetName() string {
@@ -539,7 +622,7 @@ type ServedCertificate struct {
 
 func (x *ServedCertificate) Reset() {
 	*x = ServedCertificate{}
-	mi := &file_wherry_v1_status_proto_msgTypes[4]
+	mi := &file_wherry_v1_status_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -551,7 +634,7 @@ func (x *ServedCertificate) String() string {
 func (*ServedCertificate) ProtoMessage() {}
 
 func (x *ServedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[4]
+	mi := &file_wherry_v1_status_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -564,7 +647,7 @@ func (x *ServedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedCertificate.ProtoReflect.Descriptor instead.
 func (*ServedCertificate) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{4}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ServedCertificate) GetHost() string {
@@ -603,14 +686,18 @@ type Subject struct {
 	// Empty unless the subject is in a namespace.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Empty for the cluster.
-	Name          string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// The Compose project to which the object belongs, if any. Only Status sets it.
+	Project string `protobuf:"bytes,4,opt,name=project,proto3" json:"project,omitempty"`
+	// The service of that project to which the object belongs, if any.
+	Service       string `protobuf:"bytes,5,opt,name=service,proto3" json:"service,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Subject) Reset() {
 	*x = Subject{}
-	mi := &file_wherry_v1_status_proto_msgTypes[5]
+	mi := &file_wherry_v1_status_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -622,7 +709,7 @@ func (x *Subject) String() string {
 func (*Subject) ProtoMessage() {}
 
 func (x *Subject) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[5]
+	mi := &file_wherry_v1_status_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -635,7 +722,7 @@ func (x *Subject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Subject.ProtoReflect.Descriptor instead.
 func (*Subject) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{5}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Subject) GetKind() string {
@@ -655,6 +742,20 @@ func (x *Subject) GetNamespace() string {
 func (x *Subject) GetName() string {
 	if x != nil {
 		return x.Name
+	}
+	return ""
+}
+
+func (x *Subject) GetProject() string {
+	if x != nil {
+		return x.Project
+	}
+	return ""
+}
+
+func (x *Subject) GetService() string {
+	if x != nil {
+		return x.Service
 	}
 	return ""
 }
@@ -683,14 +784,17 @@ type Problem struct {
 	// The container whose log explains the problem, in the object's namespace.
 	Log *ContainerLog `protobuf:"bytes,10,opt,name=log,proto3" json:"log,omitempty"`
 	// An annotation of the object silences the problem.
-	Silenced      bool `protobuf:"varint,11,opt,name=silenced,proto3" json:"silenced,omitempty"`
+	Silenced bool `protobuf:"varint,11,opt,name=silenced,proto3" json:"silenced,omitempty"`
+	// The last lines that the command of a failing health check has printed, if the user may
+	// read Events. Like a log, they may contain secrets.
+	CheckOutput   []string `protobuf:"bytes,12,rep,name=check_output,json=checkOutput,proto3" json:"check_output,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_wherry_v1_status_proto_msgTypes[6]
+	mi := &file_wherry_v1_status_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -702,7 +806,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[6]
+	mi := &file_wherry_v1_status_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -715,7 +819,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{6}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Problem) GetObject() *Subject {
@@ -795,6 +899,13 @@ func (x *Problem) GetSilenced() bool {
 	return false
 }
 
+func (x *Problem) GetCheckOutput() []string {
+	if x != nil {
+		return x.CheckOutput
+	}
+	return nil
+}
+
 // Remedy is what ends a problem, or shows more about it.
 type Remedy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -808,7 +919,7 @@ type Remedy struct {
 
 func (x *Remedy) Reset() {
 	*x = Remedy{}
-	mi := &file_wherry_v1_status_proto_msgTypes[7]
+	mi := &file_wherry_v1_status_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -820,7 +931,7 @@ func (x *Remedy) String() string {
 func (*Remedy) ProtoMessage() {}
 
 func (x *Remedy) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[7]
+	mi := &file_wherry_v1_status_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -833,7 +944,7 @@ func (x *Remedy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remedy.ProtoReflect.Descriptor instead.
 func (*Remedy) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{7}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Remedy) GetSteps() []*RemedyStep {
@@ -869,7 +980,7 @@ type RemedyStep struct {
 
 func (x *RemedyStep) Reset() {
 	*x = RemedyStep{}
-	mi := &file_wherry_v1_status_proto_msgTypes[8]
+	mi := &file_wherry_v1_status_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -881,7 +992,7 @@ func (x *RemedyStep) String() string {
 func (*RemedyStep) ProtoMessage() {}
 
 func (x *RemedyStep) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[8]
+	mi := &file_wherry_v1_status_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -894,7 +1005,7 @@ func (x *RemedyStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedyStep.ProtoReflect.Descriptor instead.
 func (*RemedyStep) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{8}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RemedyStep) GetProgram() string {
@@ -943,7 +1054,7 @@ type RemedyArgument struct {
 
 func (x *RemedyArgument) Reset() {
 	*x = RemedyArgument{}
-	mi := &file_wherry_v1_status_proto_msgTypes[9]
+	mi := &file_wherry_v1_status_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -955,7 +1066,7 @@ func (x *RemedyArgument) String() string {
 func (*RemedyArgument) ProtoMessage() {}
 
 func (x *RemedyArgument) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[9]
+	mi := &file_wherry_v1_status_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -968,7 +1079,7 @@ func (x *RemedyArgument) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedyArgument.ProtoReflect.Descriptor instead.
 func (*RemedyArgument) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{9}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RemedyArgument) GetParts() []*ArgumentPart {
@@ -993,7 +1104,7 @@ type ArgumentPart struct {
 
 func (x *ArgumentPart) Reset() {
 	*x = ArgumentPart{}
-	mi := &file_wherry_v1_status_proto_msgTypes[10]
+	mi := &file_wherry_v1_status_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1005,7 +1116,7 @@ func (x *ArgumentPart) String() string {
 func (*ArgumentPart) ProtoMessage() {}
 
 func (x *ArgumentPart) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[10]
+	mi := &file_wherry_v1_status_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1018,7 +1129,7 @@ func (x *ArgumentPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArgumentPart.ProtoReflect.Descriptor instead.
 func (*ArgumentPart) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{10}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ArgumentPart) GetType() ArgumentPart_Type {
@@ -1050,7 +1161,7 @@ type ContainerLog struct {
 
 func (x *ContainerLog) Reset() {
 	*x = ContainerLog{}
-	mi := &file_wherry_v1_status_proto_msgTypes[11]
+	mi := &file_wherry_v1_status_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1062,7 +1173,7 @@ func (x *ContainerLog) String() string {
 func (*ContainerLog) ProtoMessage() {}
 
 func (x *ContainerLog) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[11]
+	mi := &file_wherry_v1_status_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1075,7 +1186,7 @@ func (x *ContainerLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainerLog.ProtoReflect.Descriptor instead.
 func (*ContainerLog) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{11}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ContainerLog) GetPod() string {
@@ -1114,7 +1225,7 @@ type ExplainObjectRequest struct {
 
 func (x *ExplainObjectRequest) Reset() {
 	*x = ExplainObjectRequest{}
-	mi := &file_wherry_v1_status_proto_msgTypes[12]
+	mi := &file_wherry_v1_status_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1126,7 +1237,7 @@ func (x *ExplainObjectRequest) String() string {
 func (*ExplainObjectRequest) ProtoMessage() {}
 
 func (x *ExplainObjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[12]
+	mi := &file_wherry_v1_status_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1139,7 +1250,7 @@ func (x *ExplainObjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainObjectRequest.ProtoReflect.Descriptor instead.
 func (*ExplainObjectRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{12}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExplainObjectRequest) GetResource() string {
@@ -1178,7 +1289,7 @@ type ExplainObjectResponse struct {
 
 func (x *ExplainObjectResponse) Reset() {
 	*x = ExplainObjectResponse{}
-	mi := &file_wherry_v1_status_proto_msgTypes[13]
+	mi := &file_wherry_v1_status_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1190,7 +1301,7 @@ func (x *ExplainObjectResponse) String() string {
 func (*ExplainObjectResponse) ProtoMessage() {}
 
 func (x *ExplainObjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[13]
+	mi := &file_wherry_v1_status_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1203,7 +1314,7 @@ func (x *ExplainObjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainObjectResponse.ProtoReflect.Descriptor instead.
 func (*ExplainObjectResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{13}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ExplainObjectResponse) GetChains() []*Chain {
@@ -1238,7 +1349,7 @@ type Chain struct {
 
 func (x *Chain) Reset() {
 	*x = Chain{}
-	mi := &file_wherry_v1_status_proto_msgTypes[14]
+	mi := &file_wherry_v1_status_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1250,7 +1361,7 @@ func (x *Chain) String() string {
 func (*Chain) ProtoMessage() {}
 
 func (x *Chain) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[14]
+	mi := &file_wherry_v1_status_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1263,7 +1374,7 @@ func (x *Chain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chain.ProtoReflect.Descriptor instead.
 func (*Chain) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{14}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Chain) GetSteps() []*Problem {
@@ -1284,7 +1395,7 @@ type GetUsageRequest struct {
 
 func (x *GetUsageRequest) Reset() {
 	*x = GetUsageRequest{}
-	mi := &file_wherry_v1_status_proto_msgTypes[15]
+	mi := &file_wherry_v1_status_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1296,7 +1407,7 @@ func (x *GetUsageRequest) String() string {
 func (*GetUsageRequest) ProtoMessage() {}
 
 func (x *GetUsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[15]
+	mi := &file_wherry_v1_status_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1309,7 +1420,7 @@ func (x *GetUsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsageRequest.ProtoReflect.Descriptor instead.
 func (*GetUsageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{15}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetUsageRequest) GetSubject() *Subject {
@@ -1332,7 +1443,7 @@ type GetUsageResponse struct {
 
 func (x *GetUsageResponse) Reset() {
 	*x = GetUsageResponse{}
-	mi := &file_wherry_v1_status_proto_msgTypes[16]
+	mi := &file_wherry_v1_status_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1344,7 +1455,7 @@ func (x *GetUsageResponse) String() string {
 func (*GetUsageResponse) ProtoMessage() {}
 
 func (x *GetUsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[16]
+	mi := &file_wherry_v1_status_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1357,7 +1468,7 @@ func (x *GetUsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsageResponse.ProtoReflect.Descriptor instead.
 func (*GetUsageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{16}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GetUsageResponse) GetHistories() []*UsageHistory {
@@ -1397,7 +1508,7 @@ type UsageHistory struct {
 
 func (x *UsageHistory) Reset() {
 	*x = UsageHistory{}
-	mi := &file_wherry_v1_status_proto_msgTypes[17]
+	mi := &file_wherry_v1_status_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1409,7 +1520,7 @@ func (x *UsageHistory) String() string {
 func (*UsageHistory) ProtoMessage() {}
 
 func (x *UsageHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[17]
+	mi := &file_wherry_v1_status_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1422,7 +1533,7 @@ func (x *UsageHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageHistory.ProtoReflect.Descriptor instead.
 func (*UsageHistory) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{17}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UsageHistory) GetName() string {
@@ -1495,7 +1606,7 @@ type ClaimUsage struct {
 
 func (x *ClaimUsage) Reset() {
 	*x = ClaimUsage{}
-	mi := &file_wherry_v1_status_proto_msgTypes[18]
+	mi := &file_wherry_v1_status_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1507,7 +1618,7 @@ func (x *ClaimUsage) String() string {
 func (*ClaimUsage) ProtoMessage() {}
 
 func (x *ClaimUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[18]
+	mi := &file_wherry_v1_status_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1520,7 +1631,7 @@ func (x *ClaimUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimUsage.ProtoReflect.Descriptor instead.
 func (*ClaimUsage) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{18}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ClaimUsage) GetNamespace() string {
@@ -1576,7 +1687,7 @@ type TestAlertsRequest struct {
 
 func (x *TestAlertsRequest) Reset() {
 	*x = TestAlertsRequest{}
-	mi := &file_wherry_v1_status_proto_msgTypes[19]
+	mi := &file_wherry_v1_status_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1588,7 +1699,7 @@ func (x *TestAlertsRequest) String() string {
 func (*TestAlertsRequest) ProtoMessage() {}
 
 func (x *TestAlertsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[19]
+	mi := &file_wherry_v1_status_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1601,7 +1712,7 @@ func (x *TestAlertsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestAlertsRequest.ProtoReflect.Descriptor instead.
 func (*TestAlertsRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{19}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TestAlertsRequest) GetValidateOnly() bool {
@@ -1622,7 +1733,7 @@ type TestAlertsResponse struct {
 
 func (x *TestAlertsResponse) Reset() {
 	*x = TestAlertsResponse{}
-	mi := &file_wherry_v1_status_proto_msgTypes[20]
+	mi := &file_wherry_v1_status_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1634,7 +1745,7 @@ func (x *TestAlertsResponse) String() string {
 func (*TestAlertsResponse) ProtoMessage() {}
 
 func (x *TestAlertsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[20]
+	mi := &file_wherry_v1_status_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1647,7 +1758,7 @@ func (x *TestAlertsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestAlertsResponse.ProtoReflect.Descriptor instead.
 func (*TestAlertsResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{20}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TestAlertsResponse) GetResults() []*AlertResult {
@@ -1670,7 +1781,7 @@ type AlertResult struct {
 
 func (x *AlertResult) Reset() {
 	*x = AlertResult{}
-	mi := &file_wherry_v1_status_proto_msgTypes[21]
+	mi := &file_wherry_v1_status_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1682,7 +1793,7 @@ func (x *AlertResult) String() string {
 func (*AlertResult) ProtoMessage() {}
 
 func (x *AlertResult) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[21]
+	mi := &file_wherry_v1_status_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1695,7 +1806,7 @@ func (x *AlertResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlertResult.ProtoReflect.Descriptor instead.
 func (*AlertResult) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{21}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *AlertResult) GetReceiver() string {
@@ -1725,7 +1836,7 @@ type CheckImagesRequest struct {
 
 func (x *CheckImagesRequest) Reset() {
 	*x = CheckImagesRequest{}
-	mi := &file_wherry_v1_status_proto_msgTypes[22]
+	mi := &file_wherry_v1_status_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1737,7 +1848,7 @@ func (x *CheckImagesRequest) String() string {
 func (*CheckImagesRequest) ProtoMessage() {}
 
 func (x *CheckImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[22]
+	mi := &file_wherry_v1_status_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1750,7 +1861,7 @@ func (x *CheckImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckImagesRequest.ProtoReflect.Descriptor instead.
 func (*CheckImagesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{22}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CheckImagesRequest) GetNamespace() string {
@@ -1784,7 +1895,7 @@ type CheckImagesResponse struct {
 
 func (x *CheckImagesResponse) Reset() {
 	*x = CheckImagesResponse{}
-	mi := &file_wherry_v1_status_proto_msgTypes[23]
+	mi := &file_wherry_v1_status_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1796,7 +1907,7 @@ func (x *CheckImagesResponse) String() string {
 func (*CheckImagesResponse) ProtoMessage() {}
 
 func (x *CheckImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[23]
+	mi := &file_wherry_v1_status_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1809,7 +1920,7 @@ func (x *CheckImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckImagesResponse.ProtoReflect.Descriptor instead.
 func (*CheckImagesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{23}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CheckImagesResponse) GetDone() int32 {
@@ -1873,7 +1984,7 @@ type ImageUpdate struct {
 
 func (x *ImageUpdate) Reset() {
 	*x = ImageUpdate{}
-	mi := &file_wherry_v1_status_proto_msgTypes[24]
+	mi := &file_wherry_v1_status_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1885,7 +1996,7 @@ func (x *ImageUpdate) String() string {
 func (*ImageUpdate) ProtoMessage() {}
 
 func (x *ImageUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[24]
+	mi := &file_wherry_v1_status_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1898,7 +2009,7 @@ func (x *ImageUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageUpdate.ProtoReflect.Descriptor instead.
 func (*ImageUpdate) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{24}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ImageUpdate) GetWorkload() *Subject {
@@ -1991,7 +2102,7 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"\n" +
 	"\x16wherry/v1/status.proto\x12\twherry.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17wherry/v1/backups.proto\"0\n" +
 	"\x10GetStatusRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xf5\x05\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xed\x06\n" +
 	"\x11GetStatusResponse\x12.\n" +
 	"\bproblems\x18\x01 \x03(\v2\x12.wherry.v1.ProblemR\bproblems\x12#\n" +
 	"\rproblem_count\x18\x02 \x01(\x05R\fproblemCount\x120\n" +
@@ -2011,7 +2122,13 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"\rimage_updates\x18\f \x03(\v2\x16.wherry.v1.ImageUpdateR\fimageUpdates\x12(\n" +
 	"\x05notes\x18\r \x03(\v2\x12.wherry.v1.ProblemR\x05notes\x12>\n" +
 	"\x1bunprotected_directory_count\x18\x0e \x01(\x05R\x19unprotectedDirectoryCount\x12;\n" +
-	"\romitted_paths\x18\x0f \x03(\v2\x16.wherry.v1.OmittedPathR\fomittedPaths\"3\n" +
+	"\romitted_paths\x18\x0f \x03(\v2\x16.wherry.v1.OmittedPathR\fomittedPaths\x125\n" +
+	"\bprojects\x18\x10 \x03(\v2\x19.wherry.v1.ComposeProjectR\bprojects\x12?\n" +
+	"\x12compose_containers\x18\x11 \x01(\v2\x10.wherry.v1.CountR\x11composeContainers\"g\n" +
+	"\x0eComposeProject\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12#\n" +
+	"\rown_namespace\x18\x03 \x01(\bR\fownNamespace\"3\n" +
 	"\x05Count\x12\x14\n" +
 	"\x05ready\x18\x01 \x01(\x05R\x05ready\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x05R\x05total\"\x8b\x01\n" +
@@ -2026,11 +2143,13 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"\x06source\x18\x02 \x01(\v2\x12.wherry.v1.SubjectR\x06source\x12\x16\n" +
 	"\x06issuer\x18\x03 \x01(\tR\x06issuer\x12;\n" +
 	"\vexpire_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"expireTime\"O\n" +
+	"expireTime\"\x83\x01\n" +
 	"\aSubject\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\"\xbe\x03\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x18\n" +
+	"\aproject\x18\x04 \x01(\tR\aproject\x12\x18\n" +
+	"\aservice\x18\x05 \x01(\tR\aservice\"\xe1\x03\n" +
 	"\aProblem\x12*\n" +
 	"\x06object\x18\x01 \x01(\v2\x12.wherry.v1.SubjectR\x06object\x12/\n" +
 	"\bseverity\x18\x02 \x01(\x0e2\x13.wherry.v1.SeverityR\bseverity\x12\x16\n" +
@@ -2044,7 +2163,8 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"\x11consequence_count\x18\t \x01(\x05R\x10consequenceCount\x12)\n" +
 	"\x03log\x18\n" +
 	" \x01(\v2\x17.wherry.v1.ContainerLogR\x03log\x12\x1a\n" +
-	"\bsilenced\x18\v \x01(\bR\bsilenced\"O\n" +
+	"\bsilenced\x18\v \x01(\bR\bsilenced\x12!\n" +
+	"\fcheck_output\x18\f \x03(\tR\vcheckOutput\"O\n" +
 	"\x06Remedy\x12+\n" +
 	"\x05steps\x18\x01 \x03(\v2\x15.wherry.v1.RemedyStepR\x05steps\x12\x18\n" +
 	"\acommand\x18\x02 \x01(\tR\acommand\"\x9e\x01\n" +
@@ -2171,90 +2291,93 @@ func file_wherry_v1_status_proto_rawDescGZIP() []byte {
 }
 
 var file_wherry_v1_status_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_wherry_v1_status_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_wherry_v1_status_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_wherry_v1_status_proto_goTypes = []any{
 	(Severity)(0),                 // 0: wherry.v1.Severity
 	(ArgumentPart_Type)(0),        // 1: wherry.v1.ArgumentPart.Type
 	(*GetStatusRequest)(nil),      // 2: wherry.v1.GetStatusRequest
 	(*GetStatusResponse)(nil),     // 3: wherry.v1.GetStatusResponse
-	(*Count)(nil),                 // 4: wherry.v1.Count
-	(*MemberState)(nil),           // 5: wherry.v1.MemberState
-	(*ServedCertificate)(nil),     // 6: wherry.v1.ServedCertificate
-	(*Subject)(nil),               // 7: wherry.v1.Subject
-	(*Problem)(nil),               // 8: wherry.v1.Problem
-	(*Remedy)(nil),                // 9: wherry.v1.Remedy
-	(*RemedyStep)(nil),            // 10: wherry.v1.RemedyStep
-	(*RemedyArgument)(nil),        // 11: wherry.v1.RemedyArgument
-	(*ArgumentPart)(nil),          // 12: wherry.v1.ArgumentPart
-	(*ContainerLog)(nil),          // 13: wherry.v1.ContainerLog
-	(*ExplainObjectRequest)(nil),  // 14: wherry.v1.ExplainObjectRequest
-	(*ExplainObjectResponse)(nil), // 15: wherry.v1.ExplainObjectResponse
-	(*Chain)(nil),                 // 16: wherry.v1.Chain
-	(*GetUsageRequest)(nil),       // 17: wherry.v1.GetUsageRequest
-	(*GetUsageResponse)(nil),      // 18: wherry.v1.GetUsageResponse
-	(*UsageHistory)(nil),          // 19: wherry.v1.UsageHistory
-	(*ClaimUsage)(nil),            // 20: wherry.v1.ClaimUsage
-	(*TestAlertsRequest)(nil),     // 21: wherry.v1.TestAlertsRequest
-	(*TestAlertsResponse)(nil),    // 22: wherry.v1.TestAlertsResponse
-	(*AlertResult)(nil),           // 23: wherry.v1.AlertResult
-	(*CheckImagesRequest)(nil),    // 24: wherry.v1.CheckImagesRequest
-	(*CheckImagesResponse)(nil),   // 25: wherry.v1.CheckImagesResponse
-	(*ImageUpdate)(nil),           // 26: wherry.v1.ImageUpdate
-	(*timestamppb.Timestamp)(nil), // 27: google.protobuf.Timestamp
-	(*OmittedPath)(nil),           // 28: wherry.v1.OmittedPath
-	(*durationpb.Duration)(nil),   // 29: google.protobuf.Duration
+	(*ComposeProject)(nil),        // 4: wherry.v1.ComposeProject
+	(*Count)(nil),                 // 5: wherry.v1.Count
+	(*MemberState)(nil),           // 6: wherry.v1.MemberState
+	(*ServedCertificate)(nil),     // 7: wherry.v1.ServedCertificate
+	(*Subject)(nil),               // 8: wherry.v1.Subject
+	(*Problem)(nil),               // 9: wherry.v1.Problem
+	(*Remedy)(nil),                // 10: wherry.v1.Remedy
+	(*RemedyStep)(nil),            // 11: wherry.v1.RemedyStep
+	(*RemedyArgument)(nil),        // 12: wherry.v1.RemedyArgument
+	(*ArgumentPart)(nil),          // 13: wherry.v1.ArgumentPart
+	(*ContainerLog)(nil),          // 14: wherry.v1.ContainerLog
+	(*ExplainObjectRequest)(nil),  // 15: wherry.v1.ExplainObjectRequest
+	(*ExplainObjectResponse)(nil), // 16: wherry.v1.ExplainObjectResponse
+	(*Chain)(nil),                 // 17: wherry.v1.Chain
+	(*GetUsageRequest)(nil),       // 18: wherry.v1.GetUsageRequest
+	(*GetUsageResponse)(nil),      // 19: wherry.v1.GetUsageResponse
+	(*UsageHistory)(nil),          // 20: wherry.v1.UsageHistory
+	(*ClaimUsage)(nil),            // 21: wherry.v1.ClaimUsage
+	(*TestAlertsRequest)(nil),     // 22: wherry.v1.TestAlertsRequest
+	(*TestAlertsResponse)(nil),    // 23: wherry.v1.TestAlertsResponse
+	(*AlertResult)(nil),           // 24: wherry.v1.AlertResult
+	(*CheckImagesRequest)(nil),    // 25: wherry.v1.CheckImagesRequest
+	(*CheckImagesResponse)(nil),   // 26: wherry.v1.CheckImagesResponse
+	(*ImageUpdate)(nil),           // 27: wherry.v1.ImageUpdate
+	(*timestamppb.Timestamp)(nil), // 28: google.protobuf.Timestamp
+	(*OmittedPath)(nil),           // 29: wherry.v1.OmittedPath
+	(*durationpb.Duration)(nil),   // 30: google.protobuf.Duration
 }
 var file_wherry_v1_status_proto_depIdxs = []int32{
-	8,  // 0: wherry.v1.GetStatusResponse.problems:type_name -> wherry.v1.Problem
-	5,  // 1: wherry.v1.GetStatusResponse.members:type_name -> wherry.v1.MemberState
-	4,  // 2: wherry.v1.GetStatusResponse.nodes:type_name -> wherry.v1.Count
-	4,  // 3: wherry.v1.GetStatusResponse.pods:type_name -> wherry.v1.Count
-	4,  // 4: wherry.v1.GetStatusResponse.claims:type_name -> wherry.v1.Count
-	27, // 5: wherry.v1.GetStatusResponse.last_backup_time:type_name -> google.protobuf.Timestamp
-	6,  // 6: wherry.v1.GetStatusResponse.certificates:type_name -> wherry.v1.ServedCertificate
-	26, // 7: wherry.v1.GetStatusResponse.image_updates:type_name -> wherry.v1.ImageUpdate
-	8,  // 8: wherry.v1.GetStatusResponse.notes:type_name -> wherry.v1.Problem
-	28, // 9: wherry.v1.GetStatusResponse.omitted_paths:type_name -> wherry.v1.OmittedPath
-	7,  // 10: wherry.v1.ServedCertificate.source:type_name -> wherry.v1.Subject
-	27, // 11: wherry.v1.ServedCertificate.expire_time:type_name -> google.protobuf.Timestamp
-	7,  // 12: wherry.v1.Problem.object:type_name -> wherry.v1.Subject
-	0,  // 13: wherry.v1.Problem.severity:type_name -> wherry.v1.Severity
-	27, // 14: wherry.v1.Problem.start_time:type_name -> google.protobuf.Timestamp
-	9,  // 15: wherry.v1.Problem.remedy:type_name -> wherry.v1.Remedy
-	7,  // 16: wherry.v1.Problem.consequences:type_name -> wherry.v1.Subject
-	13, // 17: wherry.v1.Problem.log:type_name -> wherry.v1.ContainerLog
-	10, // 18: wherry.v1.Remedy.steps:type_name -> wherry.v1.RemedyStep
-	11, // 19: wherry.v1.RemedyStep.args:type_name -> wherry.v1.RemedyArgument
-	12, // 20: wherry.v1.RemedyArgument.parts:type_name -> wherry.v1.ArgumentPart
-	1,  // 21: wherry.v1.ArgumentPart.type:type_name -> wherry.v1.ArgumentPart.Type
-	16, // 22: wherry.v1.ExplainObjectResponse.chains:type_name -> wherry.v1.Chain
-	8,  // 23: wherry.v1.Chain.steps:type_name -> wherry.v1.Problem
-	7,  // 24: wherry.v1.GetUsageRequest.subject:type_name -> wherry.v1.Subject
-	19, // 25: wherry.v1.GetUsageResponse.histories:type_name -> wherry.v1.UsageHistory
-	20, // 26: wherry.v1.GetUsageResponse.claims:type_name -> wherry.v1.ClaimUsage
-	27, // 27: wherry.v1.UsageHistory.end_time:type_name -> google.protobuf.Timestamp
-	29, // 28: wherry.v1.UsageHistory.interval:type_name -> google.protobuf.Duration
-	27, // 29: wherry.v1.ClaimUsage.full_time:type_name -> google.protobuf.Timestamp
-	27, // 30: wherry.v1.ClaimUsage.last_backup_time:type_name -> google.protobuf.Timestamp
-	23, // 31: wherry.v1.TestAlertsResponse.results:type_name -> wherry.v1.AlertResult
-	26, // 32: wherry.v1.CheckImagesResponse.updates:type_name -> wherry.v1.ImageUpdate
-	7,  // 33: wherry.v1.ImageUpdate.workload:type_name -> wherry.v1.Subject
-	27, // 34: wherry.v1.ImageUpdate.check_time:type_name -> google.protobuf.Timestamp
-	2,  // 35: wherry.v1.Status.GetStatus:input_type -> wherry.v1.GetStatusRequest
-	14, // 36: wherry.v1.Status.ExplainObject:input_type -> wherry.v1.ExplainObjectRequest
-	17, // 37: wherry.v1.Status.GetUsage:input_type -> wherry.v1.GetUsageRequest
-	21, // 38: wherry.v1.Status.TestAlerts:input_type -> wherry.v1.TestAlertsRequest
-	24, // 39: wherry.v1.Status.CheckImages:input_type -> wherry.v1.CheckImagesRequest
-	3,  // 40: wherry.v1.Status.GetStatus:output_type -> wherry.v1.GetStatusResponse
-	15, // 41: wherry.v1.Status.ExplainObject:output_type -> wherry.v1.ExplainObjectResponse
-	18, // 42: wherry.v1.Status.GetUsage:output_type -> wherry.v1.GetUsageResponse
-	22, // 43: wherry.v1.Status.TestAlerts:output_type -> wherry.v1.TestAlertsResponse
-	25, // 44: wherry.v1.Status.CheckImages:output_type -> wherry.v1.CheckImagesResponse
-	40, // [40:45] is the sub-list for method output_type
-	35, // [35:40] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	9,  // 0: wherry.v1.GetStatusResponse.problems:type_name -> wherry.v1.Problem
+	6,  // 1: wherry.v1.GetStatusResponse.members:type_name -> wherry.v1.MemberState
+	5,  // 2: wherry.v1.GetStatusResponse.nodes:type_name -> wherry.v1.Count
+	5,  // 3: wherry.v1.GetStatusResponse.pods:type_name -> wherry.v1.Count
+	5,  // 4: wherry.v1.GetStatusResponse.claims:type_name -> wherry.v1.Count
+	28, // 5: wherry.v1.GetStatusResponse.last_backup_time:type_name -> google.protobuf.Timestamp
+	7,  // 6: wherry.v1.GetStatusResponse.certificates:type_name -> wherry.v1.ServedCertificate
+	27, // 7: wherry.v1.GetStatusResponse.image_updates:type_name -> wherry.v1.ImageUpdate
+	9,  // 8: wherry.v1.GetStatusResponse.notes:type_name -> wherry.v1.Problem
+	29, // 9: wherry.v1.GetStatusResponse.omitted_paths:type_name -> wherry.v1.OmittedPath
+	4,  // 10: wherry.v1.GetStatusResponse.projects:type_name -> wherry.v1.ComposeProject
+	5,  // 11: wherry.v1.GetStatusResponse.compose_containers:type_name -> wherry.v1.Count
+	8,  // 12: wherry.v1.ServedCertificate.source:type_name -> wherry.v1.Subject
+	28, // 13: wherry.v1.ServedCertificate.expire_time:type_name -> google.protobuf.Timestamp
+	8,  // 14: wherry.v1.Problem.object:type_name -> wherry.v1.Subject
+	0,  // 15: wherry.v1.Problem.severity:type_name -> wherry.v1.Severity
+	28, // 16: wherry.v1.Problem.start_time:type_name -> google.protobuf.Timestamp
+	10, // 17: wherry.v1.Problem.remedy:type_name -> wherry.v1.Remedy
+	8,  // 18: wherry.v1.Problem.consequences:type_name -> wherry.v1.Subject
+	14, // 19: wherry.v1.Problem.log:type_name -> wherry.v1.ContainerLog
+	11, // 20: wherry.v1.Remedy.steps:type_name -> wherry.v1.RemedyStep
+	12, // 21: wherry.v1.RemedyStep.args:type_name -> wherry.v1.RemedyArgument
+	13, // 22: wherry.v1.RemedyArgument.parts:type_name -> wherry.v1.ArgumentPart
+	1,  // 23: wherry.v1.ArgumentPart.type:type_name -> wherry.v1.ArgumentPart.Type
+	17, // 24: wherry.v1.ExplainObjectResponse.chains:type_name -> wherry.v1.Chain
+	9,  // 25: wherry.v1.Chain.steps:type_name -> wherry.v1.Problem
+	8,  // 26: wherry.v1.GetUsageRequest.subject:type_name -> wherry.v1.Subject
+	20, // 27: wherry.v1.GetUsageResponse.histories:type_name -> wherry.v1.UsageHistory
+	21, // 28: wherry.v1.GetUsageResponse.claims:type_name -> wherry.v1.ClaimUsage
+	28, // 29: wherry.v1.UsageHistory.end_time:type_name -> google.protobuf.Timestamp
+	30, // 30: wherry.v1.UsageHistory.interval:type_name -> google.protobuf.Duration
+	28, // 31: wherry.v1.ClaimUsage.full_time:type_name -> google.protobuf.Timestamp
+	28, // 32: wherry.v1.ClaimUsage.last_backup_time:type_name -> google.protobuf.Timestamp
+	24, // 33: wherry.v1.TestAlertsResponse.results:type_name -> wherry.v1.AlertResult
+	27, // 34: wherry.v1.CheckImagesResponse.updates:type_name -> wherry.v1.ImageUpdate
+	8,  // 35: wherry.v1.ImageUpdate.workload:type_name -> wherry.v1.Subject
+	28, // 36: wherry.v1.ImageUpdate.check_time:type_name -> google.protobuf.Timestamp
+	2,  // 37: wherry.v1.Status.GetStatus:input_type -> wherry.v1.GetStatusRequest
+	15, // 38: wherry.v1.Status.ExplainObject:input_type -> wherry.v1.ExplainObjectRequest
+	18, // 39: wherry.v1.Status.GetUsage:input_type -> wherry.v1.GetUsageRequest
+	22, // 40: wherry.v1.Status.TestAlerts:input_type -> wherry.v1.TestAlertsRequest
+	25, // 41: wherry.v1.Status.CheckImages:input_type -> wherry.v1.CheckImagesRequest
+	3,  // 42: wherry.v1.Status.GetStatus:output_type -> wherry.v1.GetStatusResponse
+	16, // 43: wherry.v1.Status.ExplainObject:output_type -> wherry.v1.ExplainObjectResponse
+	19, // 44: wherry.v1.Status.GetUsage:output_type -> wherry.v1.GetUsageResponse
+	23, // 45: wherry.v1.Status.TestAlerts:output_type -> wherry.v1.TestAlertsResponse
+	26, // 46: wherry.v1.Status.CheckImages:output_type -> wherry.v1.CheckImagesResponse
+	42, // [42:47] is the sub-list for method output_type
+	37, // [37:42] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_status_proto_init() }
@@ -2269,7 +2392,7 @@ func file_wherry_v1_status_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_status_proto_rawDesc), len(file_wherry_v1_status_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   25,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
