@@ -8,9 +8,20 @@
 package main
 
 import (
+	"fmt"
 	"os"
 
+	"github.com/wherry-project/wherry/internal/base/filecopy"
 	"github.com/wherry-project/wherry/internal/runtime/runc/libct"
 )
 
-func main() { os.Exit(libct.Main()) }
+func main() {
+	if len(os.Args) != 3 || os.Args[1] != filecopy.Arg {
+		os.Exit(libct.Main())
+	}
+	// This process is an exec in a container.
+	if err := filecopy.Serve(os.Args[2], os.Stdin, os.Stdout, os.Stderr); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}

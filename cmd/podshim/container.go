@@ -22,6 +22,7 @@ type container struct {
 	log     *shim.Log
 	sources []*shim.Output
 	out     fanout
+	owner   *owner // nil without AwaitAttach
 	pumps   sync.WaitGroup
 	console *os.File // the terminal's other end, or nil
 	stdinMu sync.Mutex
@@ -48,6 +49,9 @@ func (s *server) create(req *shim.Request) (*shim.Record, error) {
 		id: req.Container, dir: cr.Launch.Dir, cgroup: cr.Launch.Cgroup, ownPIDs: cr.OwnPIDs, once: cr.StdinOnce,
 		pidns: cr.Launch.PIDNS, done: make(chan struct{}), cleaned: make(chan struct{}),
 	}
+	if cr.AwaitAttach {
+		c.owner = newOwner()
+	}
 	leave, err := s.enter(c, cr.Tracer)
 	if err != nil {
 		return nil, err
@@ -67,6 +71,9 @@ func (s *server) create(req *shim.Request) (*shim.Record, error) {
 
 	rec, ended, err := s.start(c, cr)
 	if err != nil {
+		if c.owner != nil {
+			c.owner.hurry()
+		}
 		if c.log != nil {
 			c.log.Close()
 		}
@@ -87,6 +94,9 @@ func (s *server) create(req *shim.Request) (*shim.Record, error) {
 	stopping := s.stopping
 	s.mu.Unlock()
 	go s.await(c, ended)
+	if c.owner != nil {
+		s.awaitOwner(c)
+	}
 	if stopping {
 		_ = s.signal(c, syscall.SIGKILL)
 	}
@@ -144,6 +154,9 @@ func (s *server) await(c *container, ended <-chan syscall.WaitStatus) {
 		exit.OOMKilled = true
 	}
 	c.drain()
+	if c.owner != nil {
+		c.owner.finish(exit)
+	}
 	if err := shim.WriteExit(c.dir, exit); err != nil {
 		// The exit is still reported on the socket; it would be lost only if this process died.
 		os.Stderr.WriteString("podshim: " + err.Error() + "\n")
@@ -169,6 +182,9 @@ func (s *server) cleanContainer(c *container) {
 
 // signal sends a signal to a container's process 1, or SIGKILL to all its processes.
 func (s *server) signal(c *container, sig syscall.Signal) error {
+	if sig == syscall.SIGKILL && c.owner != nil {
+		defer c.owner.hurry() // also if the program has ended, and its output still waits
+	}
 	if !s.reaper.kill(c.pid, sig) {
 		return shim.Errorf(shim.KindNotRunning, "container %q is not running", c.id)
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"io"
 	"os"
 	"slices"
 	"sync"
@@ -41,6 +42,21 @@ func (s *server) exec(f *os.File, conn *shim.Conn, req *shim.Request) {
 	}
 	_ = conn.WriteJSON(shim.FrameExit, exit)
 	x.closeInput()
+}
+
+// spawn starts a program in a container, and leaves it running.
+func (s *server) spawn(req *shim.Request) error {
+	run, err := s.startExec(req)
+	if err != nil {
+		return err
+	}
+	for _, f := range []*os.File{run.stdout, run.stderr} {
+		go func() { // ends with the container at the latest
+			defer f.Close()
+			_, _ = io.Copy(io.Discard, f)
+		}()
+	}
+	return nil
 }
 
 func (s *server) startExec(req *shim.Request) (*program, error) {

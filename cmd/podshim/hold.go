@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -54,6 +55,11 @@ func awaitProgram(pid int, podrun os.FileInfo) {
 	for end := time.Now().Add(stopTimeout); time.Now().Before(end); time.Sleep(100 * time.Microsecond) {
 		// libcontainer executes a sealed copy of podrun, which has the same size.
 		if exe, err := os.Stat("/proc/" + itoa(pid) + "/exe"); err != nil || exe.Size() != podrun.Size() {
+			return
+		}
+		// The program of package filecopy is podrun again.
+		line, err := os.ReadFile("/proc/" + itoa(pid) + "/cmdline")
+		if err == nil && strings.HasPrefix(string(line), "/proc/self/exe\x00copy") {
 			return
 		}
 	}

@@ -145,6 +145,8 @@ func (s *server) do(req *shim.Request) (shim.Response, error) {
 	switch req.Op {
 	case shim.OpHello:
 		return shim.Response{PID: os.Getpid(), PIDNS: s.pidNS()}, nil
+	case shim.OpSpawn:
+		return shim.Response{}, s.spawn(req)
 	case shim.OpCreate:
 		rec, err := s.create(req)
 		return shim.Response{Container: rec}, err

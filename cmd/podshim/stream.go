@@ -35,6 +35,9 @@ func (c *container) pump(f *os.File, stream shim.Stream) {
 					_, _ = c.log.Write(lines.Append(buf[:n], time.Now()))
 				}
 				c.out.send(stream, buf[:n])
+				if c.owner != nil {
+					c.owner.send(stream, buf[:n])
+				}
 			}
 			if err != nil { // EOF, or EIO of a terminal
 				break
@@ -84,6 +87,13 @@ type frame struct {
 	data []byte
 }
 
+func frameOf(stream shim.Stream) shim.FrameKind {
+	if stream == shim.Stderr {
+		return shim.FrameStderr
+	}
+	return shim.FrameStdout
+}
+
 const attachQueue = 64
 
 func (o *fanout) join() *attached {
@@ -109,10 +119,7 @@ func (o *fanout) send(stream shim.Stream, data []byte) {
 	if len(o.to) == 0 {
 		return
 	}
-	f := frame{shim.FrameStdout, append([]byte(nil), data...)}
-	if stream == shim.Stderr {
-		f.kind = shim.FrameStderr
-	}
+	f := frame{frameOf(stream), append([]byte(nil), data...)}
 	for a := range o.to {
 		select {
 		case a.frames <- f:
@@ -138,6 +145,12 @@ func (s *server) attach(f *os.File, conn *shim.Conn, req *shim.Request) {
 	}
 	if err != nil {
 		_ = answer(conn, shim.Response{}, err)
+		return
+	}
+	if c.owner != nil && c.owner.claim(f, conn) {
+		for connected := true; connected; { // the owner stays after the end of its input
+			connected = c.input(f, conn)
+		}
 		return
 	}
 	a := c.out.join() // before the answer, so that the client misses nothing that follows it

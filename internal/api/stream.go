@@ -34,6 +34,7 @@ type ExecRequest struct {
 	Container string
 	// Command is empty for attach.
 	Command []string
+	Process Process
 	TTY     bool
 	// Stdin, Stdout and Stderr are nil if they were not requested. Stdin returns io.EOF when the
 	// client closes its side.
@@ -42,6 +43,14 @@ type ExecRequest struct {
 	// Resize receives the sizes of the client's terminal; nil without a TTY. It is closed when the
 	// client disconnects.
 	Resize <-chan TerminalSize
+}
+
+// Process has the settings of a command that only gRPC offers; see wherry.v1.ExecStart.
+type Process struct {
+	User       string
+	Env        []string
+	WorkingDir string
+	Detach     bool
 }
 
 // Attach reports whether the request attaches to the main process.

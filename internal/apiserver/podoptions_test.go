@@ -29,6 +29,7 @@ func TestPodSecurityOfContainerOptions(t *testing.T) {
 		for _, tt := range []struct{ name, options, violation string }{
 			{"harmless", `{"c": {"stopSignal": "INT", "ulimits": {"nofile": {"soft": 65535, "hard": 65535}}}}`, ""},
 			{"device", deviceOption, `host devices (container "c" must not have devices`},
+			{"gpu", `{"c": {"cdiDevices": ["nvidia.com/gpu=all"]}}`, `host devices (container "c" must not have devices`},
 			{"raised", `{"c": {"ulimits": {"memlock": {"soft": 0, "hard": -1}}}}`, `must not set memlock above 65536`},
 		} {
 			if level == "privileged" {

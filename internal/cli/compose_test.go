@@ -20,7 +20,7 @@ func TestComposeWithoutCluster(t *testing.T) {
 	for name, text := range map[string]string{
 		".env": "TAG=1",
 		"compose.yaml": `{name: shop, volumes: {data: {}}, services: {web: {image: "web:${TAG}", restart: always, volumes: [data:/data]},
-			proxy: {image: traefik, profiles: [edge], volumes: [/var/run/docker.sock:/s], gpus: all}}}`,
+			proxy: {image: traefik, profiles: [edge], volumes: [/var/run/docker.sock:/s], runtime: runsc}}}`,
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -35,7 +35,7 @@ func TestComposeWithoutCluster(t *testing.T) {
 		{args: "-n other convert --scale web=3", output: "replicas: 3"},
 		{args: "convert", output: "HEALTHCHECK"},
 		{args: "--profile edge convert --skip proxy", output: "kind: Deployment"},
-		{args: "convert proxy", failure: "cannot be converted:\n  - services.proxy.gpus"},
+		{args: "convert proxy", failure: "cannot be converted:\n  - services.proxy.runtime"},
 		{args: "convert --size data=lots", failure: "--size data=lots"},
 		{args: "--typo config", failure: "unknown flag"},
 		{args: "donw", failure: "wherry compose down"},

@@ -14,12 +14,13 @@ import (
 func (n *Node) newService() nodeservice.Service {
 	return nodeservice.Service{
 		Streams: nodeservice.Streams{
-			Runtime: n.parts.Runtime,
-			Info:    n.info,
-			Pods:    n.Pods,
-			LogDir:  n.cfg.LogDir,
-			Ended:   n.endedLogs,
-			Inside:  n.parts.Inside,
+			Runtime:        n.parts.Runtime,
+			Info:           n.info,
+			StartForClient: n.startForClient,
+			Pods:           n.Pods,
+			LogDir:         n.cfg.LogDir,
+			Ended:          n.endedLogs,
+			Inside:         n.parts.Inside,
 		},
 		Meters: nodeservice.Meters{Sampler: n.sampler, Meter: n.Meter},
 		Images: nodeservice.Images{
@@ -46,4 +47,12 @@ func (n *Node) info(ctx context.Context, uid, container string) (podworker.Info,
 
 func (n *Node) sandboxList(ctx context.Context) ([]runtime.Sandbox, error) {
 	return n.parts.Runtime.List(ctx)
+}
+
+func (n *Node) startForClient(ctx context.Context, uid, container string) error {
+	w := n.pods.worker(uid)
+	if w == nil {
+		return apierr.New(apierr.ErrNotFound, "pod %s is not on node %s", uid, n.cfg.Name)
+	}
+	return w.StartForClient(ctx, container)
 }

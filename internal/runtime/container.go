@@ -56,6 +56,9 @@ type ContainerConfig struct {
 	Stdin     bool `json:"stdin,omitempty"`
 	StdinOnce bool `json:"stdinOnce,omitempty"`
 
+	// AwaitAttach gives the first Attach all output from the start: the program's output and the report of its exit wait for that
+	// caller, until it leaves or the container is killed. The container is killed if Attach does not follow within minutes.
+	AwaitAttach bool `json:"awaitAttach,omitempty"`
 	// PIDOf names a running container of the sandbox whose PID namespace this container joins. If
 	// PIDOf is empty, the container has its own PID namespace or, with SharePID, the sandbox's.
 	PIDOf string `json:"pidOf,omitempty"`
@@ -235,8 +238,11 @@ type ExecConfig struct {
 	// Cwd is the working directory; the default is the container's.
 	Cwd string `json:"cwd,omitempty"`
 	TTY bool   `json:"tty,omitempty"`
-	// User is the user that runs the program; nil means the container's user.
-	User *User `json:"user,omitempty"`
+	// User replaces the container's User.Name, unless it is empty. With NonRoot, that user must not be root.
+	User    string `json:"user,omitempty"`
+	NonRoot bool   `json:"nonRoot,omitempty"`
+	// Detach makes Exec return 0 once the program runs. The program gets no streams, and ends with the container at the latest.
+	Detach bool `json:"detach,omitempty"`
 }
 
 // Streams are the caller's ends of the streams for Exec and Attach; any may be nil. The program's

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -18,6 +19,12 @@ import (
 // ContainerOptions gives the containers of a pod devices of the node, ulimits and a stop signal.
 const ContainerOptions = "wherry.dev/container-options"
 
+// WaitingForAttach is the reason in the status of a container that waits because of the option AwaitAttach.
+const WaitingForAttach = "WaitingForAttach"
+
+// cdiName matches VENDOR/CLASS=NAME.
+var cdiName = regexp.MustCompile(`^[A-Za-z][\w.-]*/[A-Za-z][\w.-]*=[A-Za-z0-9][\w.:-]*$`)
+
 // Limits of the annotation ContainerOptions.
 const (
 	maxOptionsSize = 16 << 10
@@ -28,11 +35,18 @@ const (
 // JSON object that maps the names of containers to their Options.
 type Options struct {
 	Devices []Device `json:"devices,omitempty"`
+	// CDIDevices has names in the node's Container Device Interface, such as nvidia.com/gpu=all.
+	CDIDevices []string `json:"cdiDevices,omitempty"`
+	// AwaitAttach starts the container only when a client attaches. That client gets all output, however slowly it reads.
+	AwaitAttach bool `json:"awaitAttach,omitempty"`
 	// Ulimits has limits by names such as "nofile".
 	Ulimits map[string]Ulimit `json:"ulimits,omitempty"`
 	// StopSignal replaces the image's stop signal; see Signal.
 	StopSignal string `json:"stopSignal,omitempty"`
 }
+
+// HasDevices reports whether the container gets devices of the node.
+func (o Options) HasDevices() bool { return len(o.Devices)+len(o.CDIDevices) > 0 }
 
 // Device is a device file of the node, or a directory that stands for all device files below it.
 type Device struct {
@@ -103,6 +117,14 @@ func OptionsOf(annotations map[string]string, s *corev1.PodSpec) (map[string]Opt
 func (o Options) check(s *corev1.PodSpec) error {
 	if len(o.Devices) > maxDevices {
 		return fmt.Errorf("devices: has %d entries; at most %d are allowed, so name their directory", len(o.Devices), maxDevices)
+	}
+	for i, name := range o.CDIDevices {
+		if !cdiName.MatchString(name) {
+			return fmt.Errorf("cdiDevices[%d]: %q must be VENDOR/CLASS=NAME, such as nvidia.com/gpu=all", i, name)
+		}
+	}
+	if o.AwaitAttach && s.RestartPolicy != corev1.RestartPolicyNever {
+		return errors.New("awaitAttach: a restarted container would have no client; set restartPolicy: Never")
 	}
 	targets := map[string]bool{}
 	for i, d := range o.Devices {

@@ -22,7 +22,7 @@ func checkOptions(annotations map[string]string, spec *corev1.PodSpec) []policy.
 	var devices, raised []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		o := all[name]
-		if len(o.Devices) > 0 {
+		if o.HasDevices() {
 			devices = append(devices, fmt.Sprintf("container %q must not have devices", name))
 		}
 		for _, limit := range slices.Sorted(maps.Keys(o.Ulimits)) {
@@ -47,5 +47,5 @@ func optionsResult(reason string, violations []string) policy.CheckResult {
 // hasHostDevices reports whether the annotation podspec.ContainerOptions gives a container devices.
 func hasHostDevices(pod *corev1.Pod) bool {
 	all, _ := podspec.OptionsOf(pod.Annotations, &pod.Spec) // validation refuses the pod later
-	return slices.ContainsFunc(slices.Collect(maps.Values(all)), func(o podspec.Options) bool { return len(o.Devices) > 0 })
+	return slices.ContainsFunc(slices.Collect(maps.Values(all)), podspec.Options.HasDevices)
 }

@@ -41,6 +41,24 @@ func PodSecurity() Plugin {
 	return Plugin{Name: "PodSecurity", Admit: Only(podSecurity{checks}.admit)}
 }
 
+// CheckPodSecurity returns an error unless an existing pod meets the level that its namespace enforces now.
+func CheckPodSecurity(s *store.Snapshot, pod *corev1.Pod) error {
+	checks, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
+	if err != nil {
+		return err
+	}
+	ns, err := store.Get[*corev1.Namespace](s, api.Key{Resource: "namespaces", Name: pod.Namespace})
+	if err != nil {
+		return err
+	}
+	levels, _ := levelsOf(s, ns) // an invalid label counts as restricted
+	t := &corev1.PodTemplateSpec{ObjectMeta: pod.ObjectMeta, Spec: pod.Spec}
+	if v := (podSecurity{checks}).violation(levels.Enforce, t); v != "" {
+		return apierr.Forbidden("pods", pod.Name, fmt.Errorf("violates %s", v))
+	}
+	return nil
+}
+
 type podSecurity struct{ checks policy.Evaluator }
 
 func (p podSecurity) admit(r *Request) error {

@@ -27,7 +27,8 @@ func (o *Options) addCDI(dirs, names []string) error {
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		d := cache.GetDevice(name)
 		if d == nil {
-			return errors.Join(fmt.Errorf("no specification in %s has the CDI device %s: generate it with the vendor's tool",
+			return errors.Join(fmt.Errorf("no specification in %s has the CDI device %s: generate it with the vendor's tool, "+
+				"such as `nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml`",
 				strings.Join(dirs, " or "), name), cache.Refresh())
 		}
 		edits := []cdispec.ContainerEdits{d.GetSpec().ContainerEdits, d.ContainerEdits}

@@ -7,10 +7,13 @@ import (
 	"io"
 	"sync"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
+	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
@@ -23,6 +26,11 @@ func (s Streams) Exec(stream internalv1.Node_ExecServer) error {
 	ctx := stream.Context()
 	uid := first.GetPodUid()
 	start := first.GetRequest().GetStart()
+	if len(start.GetCommand()) == 0 {
+		if err := s.StartForClient(ctx, uid, start.GetContainer()); err != nil {
+			return err
+		}
+	}
 	info, err := s.Info(ctx, uid, start.GetContainer())
 	if err != nil {
 		return err
@@ -52,8 +60,8 @@ func (s Streams) Exec(stream internalv1.Node_ExecServer) error {
 	}
 	go forwardInput(stream, feed, sizes) // ends with the stream, when the handler returns
 	code := 0
-	if command := start.GetCommand(); len(command) > 0 {
-		code, err = s.Runtime.Exec(ctx, uid, info.ID, runtime.ExecConfig{Args: command, TTY: start.GetTty()}, streams)
+	if len(start.GetCommand()) > 0 {
+		code, err = s.Runtime.Exec(ctx, uid, info.ID, execConfig(start, info), streams)
 	} else {
 		err = s.Runtime.Attach(ctx, uid, info.ID, streams)
 	}
@@ -62,6 +70,18 @@ func (s Streams) Exec(stream internalv1.Node_ExecServer) error {
 	}
 	exit := &wherryv1.ExecExit{Code: int32(code)}
 	return out.send(&wherryv1.ExecResponse{Response: &wherryv1.ExecResponse_Exit{Exit: exit}})
+}
+
+func execConfig(start *wherryv1.ExecStart, info podworker.Info) runtime.ExecConfig {
+	return runtime.ExecConfig{
+		Args:    start.GetCommand(),
+		Env:     start.GetEnv(),
+		Cwd:     start.GetWorkingDir(),
+		TTY:     start.GetTty(),
+		User:    start.GetUser(),
+		NonRoot: info.NonRoot,
+		Detach:  start.GetDetach(),
+	}
 }
 
 // RunHook runs a command in a container. It returns an error unless the command succeeds. The output is
@@ -83,7 +103,13 @@ func execError(err error) error {
 	var cannot *runtime.StartError
 	switch {
 	case errors.As(err, &cannot):
-		return apierr.Internal(fmt.Errorf("error executing command in container: %s", cannot.Message))
+		status := apierr.StatusOf(apierr.Internal(fmt.Errorf("error executing command in container: %s", cannot.Message)))
+		if cannot.NoCommand {
+			status.Details = &metav1.StatusDetails{Causes: []metav1.StatusCause{{Field: "start.command", Message: cannot.Message}}}
+		}
+		return apierr.FromStatus(status)
+	case errors.Is(err, runtime.ErrInvalid):
+		return apierr.BadRequest("%v", err)
 	case errors.Is(err, runtime.ErrNotFound), errors.Is(err, runtime.ErrNotRunning):
 		return apierr.New(apierr.ErrNotFound, "container not found or not running: %v", err)
 	}

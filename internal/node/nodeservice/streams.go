@@ -30,6 +30,8 @@ type Streams struct {
 	Runtime runtime.Runtime
 	// Info asks the worker of the pod with a UID about a container.
 	Info func(ctx context.Context, uid, container string) (podworker.Info, error)
+	// StartForClient asks that worker to start a container that waits for a client to attach.
+	StartForClient func(ctx context.Context, uid, container string) error
 	// Pods returns the node's pods.
 	Pods   func() []*corev1.Pod
 	LogDir string

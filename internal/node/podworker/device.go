@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
@@ -20,7 +21,7 @@ type Devices interface {
 	// Allocate assigns devices to the containers of a pod. Existing assignments are kept.
 	Allocate(ctx context.Context, podID string, containers []devices.Container) error
 	// Prepare returns what a container needs to use its devices. It is called before each start. claimed has the CDI names
-	// of the devices of its ResourceClaims.
+	// of the devices of its ResourceClaims and its options.
 	Prepare(ctx context.Context, podID, container string, claimed ...string) (devices.Options, error)
 	// Health returns the health of a container's devices, by resource and ID.
 	Health(podID, container string) map[string]map[string]string
@@ -126,6 +127,14 @@ func (d podDevices) addTo(ctx context.Context, pod *corev1.Pod, spec *corev1.Con
 		if claimed, err = d.claims.CDI(pod, spec); err != nil {
 			return err
 		}
+	}
+	options, err := podspec.OptionsOf(pod.Annotations, &pod.Spec)
+	if err != nil {
+		return err
+	}
+	claimed = slices.Concat(claimed, options[spec.Name].CDIDevices)
+	if d.manager == nil && len(claimed) > 0 {
+		return errors.New("this node manages no devices, so it has no CDI devices")
 	}
 	if d.manager == nil || len(spec.Resources.Limits)+len(claimed) == 0 {
 		return nil

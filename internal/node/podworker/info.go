@@ -1,10 +1,12 @@
 package podworker
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
@@ -15,6 +17,8 @@ type Info struct {
 	// ID is the runtime's ID of the newest run; empty if the container never ran.
 	ID      string
 	Running bool
+	// NonRoot is the container's runAsNonRoot.
+	NonRoot bool
 	// Newest and Previous are the run numbers of the current log and of the previous log (kubectl
 	// logs --previous). They are negative if there is no such run.
 	Newest, Previous int
@@ -63,11 +67,18 @@ func (p *podRecord) info(container string) *Info {
 	}
 	info.ID = c.current.ID
 	info.Running = c.current.running()
+	info.NonRoot = forbidsRoot(p.pod, p.spec(container))
 	info.Ended = c.current.end()
 	if c.current.ended() && willRestart(p.pod, p.spec(container), c) && !p.ending() {
 		info.Previous = c.starts - 1 // a restart is due: the logs of this run are the previous ones
 	}
 	return info
+}
+
+func forbidsRoot(pod *corev1.Pod, spec *corev1.Container) bool {
+	own := ptr.Deref(spec.SecurityContext, corev1.SecurityContext{})
+	shared := ptr.Deref(pod.Spec.SecurityContext, corev1.PodSecurityContext{})
+	return ptr.Deref(cmp.Or(own.RunAsNonRoot, shared.RunAsNonRoot), false)
 }
 
 // end returns a channel that is closed when the run has ended.

@@ -26,6 +26,7 @@ func applyOptions(pod *corev1.Pod, imageSignal string, cfg *runtime.ContainerCon
 		return fmt.Errorf("annotation %s: %w", podspec.ContainerOptions, err)
 	}
 	o := all[cfg.Name]
+	cfg.AwaitAttach = o.AwaitAttach
 	if o.StopSignal == "" {
 		o.StopSignal = imageSignal
 	}

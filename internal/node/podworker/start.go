@@ -36,6 +36,7 @@ type starter struct {
 
 // start creates the container's next run and starts it.
 func (s *starter) start(ctx context.Context, p *podRecord, c *container) error {
+	defer c.answerClient()
 	for _, user := range append([]*container{c}, c.imageVolumes...) {
 		// The look-up also keeps the image from being collected now.
 		if _, ok := s.images.Lookup(user.image.ID); !ok {
@@ -63,6 +64,10 @@ func (s *starter) start(ctx context.Context, p *podRecord, c *container) error {
 	}
 	if err != nil {
 		p.cannot(c, "CreateContainerConfigError", err)
+		return nil
+	}
+	if cfg.AwaitAttach && c.client.started == nil {
+		s.awaitClient(p, c, cfg)
 		return nil
 	}
 	if err := s.dropOld(stepCtx, p, c); err != nil {

@@ -122,6 +122,7 @@ type container struct {
 	bounds *corev1.ResourceRequirements
 	// config is why the container cannot be created.
 	config *problem
+	client awaitedClient
 	// cancelFill is set while the image's files are copied into the container's volumes; filled means that this has succeeded.
 	cancelFill context.CancelFunc
 	filled     bool

@@ -28,6 +28,11 @@ func (s *Streams) Exec(ctx context.Context, _ api.User, r api.ExecRequest) (int,
 	if err != nil {
 		return 0, err
 	}
+	if r.Process.User != "" {
+		if err := s.checkOtherUser(ctx, p); err != nil {
+			return 0, err
+		}
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := s.Nodes.ClientFor(p.Spec.NodeName, r.Namespace).Exec(ctx)
@@ -35,14 +40,18 @@ func (s *Streams) Exec(ctx context.Context, _ api.User, r api.ExecRequest) (int,
 		return 0, err
 	}
 	start := &wherryv1.ExecRequest_Start{Start: &wherryv1.ExecStart{
-		Namespace: r.Namespace,
-		Pod:       r.Pod,
-		Container: name,
-		Command:   r.Command,
-		Stdin:     r.Stdin != nil,
-		Stdout:    r.Stdout != nil,
-		Stderr:    r.Stderr != nil,
-		Tty:       r.TTY,
+		Namespace:  r.Namespace,
+		Pod:        r.Pod,
+		Container:  name,
+		Command:    r.Command,
+		Stdin:      r.Stdin != nil,
+		Stdout:     r.Stdout != nil,
+		Stderr:     r.Stderr != nil,
+		Tty:        r.TTY,
+		User:       r.Process.User,
+		Env:        r.Process.Env,
+		WorkingDir: r.Process.WorkingDir,
+		Detach:     r.Process.Detach,
 	}}
 	first := &internalv1.NodeExecRequest{PodUid: string(p.UID), Request: &wherryv1.ExecRequest{Request: start}}
 	if err := ignoreEnd(stream.Send(first)); err != nil {

@@ -139,10 +139,14 @@ func (p *Pods) Exec(stream grpc.BidiStreamingServer[wherryv1.ExecRequest, wherry
 	if err != nil {
 		return err
 	}
+	process, err := processOf(start)
+	if err != nil {
+		return err
+	}
 	sub := "exec"
 	options := runtime.Object(&corev1.PodExecOptions{
 		Stdin: start.GetStdin(), Stdout: start.GetStdout(), Stderr: start.GetStderr(), TTY: start.GetTty(),
-		Container: start.GetContainer(), Command: start.GetCommand(),
+		Container: start.GetContainer(), Command: reviewedCommand(process, start.GetCommand()),
 	})
 	if len(start.GetCommand()) == 0 {
 		sub = "attach"
@@ -157,9 +161,14 @@ func (p *Pods) Exec(stream grpc.BidiStreamingServer[wherryv1.ExecRequest, wherry
 	if err != nil {
 		return apierr.InField("start", err)
 	}
+	if process.User != "" { // the right to exec gives only the user that the pod's author has chosen
+		if err := p.Authorize(u, api.Target{Version: "v1", Resource: "pods", Namespace: start.GetNamespace()}, "create"); err != nil {
+			return err
+		}
+	}
 	r := api.ExecRequest{
 		Namespace: start.GetNamespace(), Pod: start.GetPod(), Container: start.GetContainer(),
-		Command: start.GetCommand(), TTY: start.GetTty(),
+		Command: start.GetCommand(), Process: process, TTY: start.GetTty(),
 	}
 	if start.GetStdout() {
 		r.Stdout = bytestream.Writer(func(b []byte) error {

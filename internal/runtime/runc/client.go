@@ -44,6 +44,13 @@ func (r *Runtime) Exec(ctx context.Context, sandboxID, containerID string, cfg r
 		return 0, err
 	}
 	r.wake()
+	if cfg.Detach { // the shim is the parent, because a runner ends with noded
+		s, err := r.running(sandboxID, containerID)
+		if err == nil {
+			_, err = s.call(ctx, shim.Request{Op: shim.OpSpawn, Container: containerID, Exec: &shim.Exec{Config: raw}})
+		}
+		return 0, err
+	}
 	if !cfg.TTY {
 		if code, err := r.run(ctx, sandboxID, containerID, raw, io); !errors.Is(err, errNoRunner) {
 			return code, err

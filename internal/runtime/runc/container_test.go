@@ -117,7 +117,7 @@ func TestUser(t *testing.T) {
 	if got := p.exec(c.ID, runtime.ExecConfig{Args: args("id")}); got != "1001 1002 [63 1002]" {
 		t.Errorf("exec runs as %s", got)
 	}
-	if got := p.exec(c.ID, runtime.ExecConfig{Args: args("id"), User: &runtime.User{Name: "root"}}); got != "0 0 [0]" {
+	if got := p.exec(c.ID, runtime.ExecConfig{Args: args("id"), User: "root"}); got != "0 0 [0]" {
 		t.Errorf("exec as root runs as %s", got)
 	}
 }

@@ -363,7 +363,7 @@ func (s *sandbox) startContainer(ctx context.Context, cfg runtime.ContainerConfi
 		s.entering.Unlock()
 	}
 	resp, err := s.call(ctx, shim.Request{Op: shim.OpCreate, Container: cfg.ID, Create: &shim.Create{
-		TTY: cfg.TTY, Stdin: cfg.Stdin, StdinOnce: cfg.StdinOnce,
+		TTY: cfg.TTY, Stdin: cfg.Stdin, StdinOnce: cfg.StdinOnce, AwaitAttach: cfg.AwaitAttach,
 		LogPath: log, LogMaxSize: sandboxCfg.LogMaxSize, LogMaxFiles: sandboxCfg.LogMaxFiles,
 		OwnPIDs: ownPIDs, Tracer: tracer, Devices: devices,
 		Launch: shim.Launch{

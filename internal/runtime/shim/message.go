@@ -33,6 +33,7 @@ const (
 	OpRemove Op = "remove" // kill a container if it runs, and forget it
 	OpRotate Op = "rotate" // rotate a container's log
 	OpExec   Op = "exec"   // run another program in a container
+	OpSpawn  Op = "spawn"  // start another program in a container, and discard its output
 	OpAttach Op = "attach" // connect to the streams of a container's program
 	OpWatch  Op = "watch"  // report all containers, then each start and end
 	OpStop   Op = "stop"   // kill and forget all containers, then exit
@@ -55,6 +56,8 @@ type Create struct {
 	TTY       bool   `json:"tty,omitempty"`
 	Stdin     bool   `json:"stdin,omitempty"`
 	StdinOnce bool   `json:"stdinOnce,omitempty"`
+	// AwaitAttach is that of runtime.ContainerConfig.
+	AwaitAttach bool `json:"awaitAttach,omitempty"`
 	// LogPath is absolute, or empty for no log.
 	LogPath     string `json:"logPath,omitempty"`
 	LogMaxSize  int64  `json:"logMaxSize,omitempty"`

@@ -60,7 +60,7 @@ services:
   plain: {image: a, privileged: false, runtime: runc, environment: {gpus: all}, labels: {logging: x}, x-mine: 1, deploy: {mode: replicated}}
   odd.one:
     image: a
-    runtime: nvidia
+    runtime: runsc
     pids_limit: 5
     networks: {lan: {ipv4_address: 10.0.0.2, aliases: [b]}}
     deploy: {resources: {reservations: {devices: [{capabilities: [gpu]}]}}}

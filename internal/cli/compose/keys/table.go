@@ -1,7 +1,5 @@
 package keys
 
-const useDevices = "use `devices` for /dev/dri or /dev/kfd, or run this service from a manifest with a device plug-in"
-
 // serviceKeys returns the rows for the keys of a service. The keys of a pre_start hook have the same rows.
 func serviceKeys() []row {
 	return []row{
@@ -28,7 +26,10 @@ func serviceKeys() []row {
 			"Requests. Unlike in Docker, the pod waits until its node has that much room.", "", ""},
 		{works, "shm_size tmpfs", "An emptyDir in memory. Options other than `size` and `ro` give a warning.", "", ""},
 		{works, "devices devices.{source,target,permissions} ulimits ulimits.*.{soft,hard} stop_signal",
-			"The annotation `wherry.dev/container-options`. The names of CDI devices are refused.", "", ""},
+			"The annotation `wherry.dev/container-options`. A device may be a CDI name, such as `nvidia.com/gpu=0`.", "", ""},
+		{works, "gpus gpus.{driver,count,device_ids,capabilities} deploy.resources.reservations.devices " +
+			"deploy.resources.reservations.devices.{driver,count,device_ids,capabilities}",
+			"CDI devices, for the drivers `nvidia` and `cdi`. As in Docker, services can share a GPU.", "", ""},
 		{works, "hostname domainname dns_opt dns_search extra_hosts", "As in Docker. `host-gateway` is the node's address.", "", ""},
 		{works, "dns", "The resolvers for the names outside the service's networks. The first three count.", "", ""},
 		{works, "stop_grace_period", "The grace period; 10 s by default.", "", ""},
@@ -59,6 +60,7 @@ func serviceKeys() []row {
 				"unless the value is `no`. A number of restarts is ignored, with a warning.", "", ""},
 
 		{warns, "logging", "the node stores and rotates the logs", "", ""},
+		{warns, "gpus.options deploy.resources.reservations.devices.options", "a CDI device has no options", "", ""},
 		{warns, "develop", "there is no `compose watch`", "", ""},
 		{warns, "pull_refresh_after", "images have no age", "run `wherry compose pull`", ""},
 		{warns, "build.{isolation,platforms,privileged,provenance,sbom,ulimits} build.secrets.{uid,gid,mode}",
@@ -83,8 +85,8 @@ func serviceKeys() []row {
 		{warns, "deploy.{mode,endpoint_mode,labels,placement,update_config,rollback_config} deploy.restart_policy.{delay,window}",
 			"it is meant for Docker Swarm", "", "replicated"},
 
-		{refused, "gpus deploy.resources.reservations.{devices,generic_resources}", "GPUs cannot be reserved", useDevices, ""},
-		{refused, "runtime", "there is only one runtime", "remove it; for a GPU, " + useDevices, "runc"},
+		{refused, "deploy.resources.reservations.generic_resources", "it is meant for Docker Swarm", "use `gpus` or `devices`", ""},
+		{refused, "runtime", "there is only one runtime", "remove it", "runc nvidia"},
 		{refused, "device_cgroup_rules", "rules for devices are not supported", "name the devices in `devices`", ""},
 		{refused, "networks.*.link_local_ips", "a pod cannot have a fixed address", "reach the service by its name", ""},
 		{refused, "post_start.privileged pre_stop.privileged", "a hook has the container's privileges", "use `pre_start`", ""},

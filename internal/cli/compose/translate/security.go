@@ -122,10 +122,10 @@ func (c *container) addSecurityOption(option string) {
 
 // addOptions adds the settings for which a container has no field.
 func (c *container) addOptions() {
-	o := podspec.Options{StopSignal: c.config.StopSignal, Ulimits: map[string]podspec.Ulimit{}}
+	o := podspec.Options{StopSignal: c.config.StopSignal, Ulimits: map[string]podspec.Ulimit{}, CDIDevices: c.requestedDevices()}
 	for _, d := range c.config.Devices {
 		if !path.IsAbs(d.Source) && strings.Contains(d.Source, "=") {
-			c.refuse("devices", "GPUs and other CDI devices, such as "+d.Source+", cannot be requested", "name the files below /dev")
+			o.CDIDevices = append(o.CDIDevices, d.Source)
 			continue
 		}
 		device := podspec.Device{HostPath: path.Clean(d.Source)}
@@ -141,7 +141,7 @@ func (c *container) addOptions() {
 		u = cmp.Or(u, &types.UlimitsConfig{})
 		o.Ulimits[name] = podspec.Ulimit{Soft: new(int64(cmp.Or(u.Single, u.Soft))), Hard: new(int64(cmp.Or(u.Single, u.Hard)))}
 	}
-	if o.StopSignal != "" || len(o.Devices)+len(o.Ulimits) > 0 {
+	if o.StopSignal != "" || o.HasDevices() || len(o.Ulimits) > 0 {
 		c.pod.options[c.out.Name] = o
 	}
 }

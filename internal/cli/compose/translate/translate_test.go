@@ -79,7 +79,7 @@ func TestFindings(t *testing.T) {
 		{"pid: host", "network_mode: 'service:a', ports: ['80:80'], init: true", "b.pid b.ports", ""},
 		{"", "network_mode: 'service:a', init: true", "", "b.init"},
 		{"sysctls: {vm.max_map_count: 1}", "network_mode: host, sysctls: {net.ipv4.ip_forward: 1}", "a.sysctls b.sysctls", ""},
-		{"devices: ['nvidia.com/gpu=all']", "devices: ['/dev/../etc/shadow:/dev/x']", "a.devices b.{devices,ulimits,stop_signal}", ""},
+		{"gpus: [{driver: amd}]", "devices: ['/dev/../etc/shadow:/dev/x']", "a.gpus b.{devices,ulimits,stop_signal}", ""},
 		{"annotations: {wherry.dev/container-options: '{}'}", "labels: {wherry.dev/auto-rollback: x}", "a.annotations", "b.labels"},
 		{"annotations: {pre.hook.backup.wherry.dev/command: dump}", "platform: linux/arm64/v8", "b.platform", ""},
 		{"restart: sometimes", "userns_mode: keep-id", "a.restart b.userns_mode", ""},
@@ -162,7 +162,7 @@ services:
   app: {image: i, network_mode: "service:vpn", depends_on: [db, monitor]}
   db: {image: i}
   monitor: {image: i, depends_on: [vpn]}
-  other: {image: i, gpus: all, volumes: [/data]}
+  other: {image: i, runtime: runsc, volumes: [/data]}
   vpn: {image: i}`)
 	order := func(r *Result) (out []string) {
 		for _, w := range r.Workloads {

@@ -5,6 +5,7 @@ package libct
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 
 	"github.com/opencontainers/runc/libcontainer"
 
@@ -26,10 +27,15 @@ func execute(l *shim.Launch) (*shim.Launched, *libcontainer.Process, error) {
 		return nil, nil, shim.Errorf(shim.KindInternal, "podshim's exec request names no container")
 	}
 	out := &shim.Launched{UID: l.Result.UID, GID: l.Result.GID, Groups: l.Result.Groups}
-	if x.User != nil {
-		id, err := lookup(fmt.Sprintf("/proc/%d/root", l.Result.PID), *x.User)
+	if x.User != "" {
+		cfg.User.Name = x.User
+		id, err := lookup(fmt.Sprintf("/proc/%d/root", l.Result.PID), cfg.User)
 		if err != nil {
 			return nil, nil, err
+		}
+		// The kernel takes only the low 32 bits of a number from the container's /etc/passwd, and -1 would keep root.
+		if x.NonRoot && (id.uid <= 0 || id.uid > math.MaxInt32) {
+			return nil, nil, shim.Errorf(shim.KindInvalid, "user %q is root, but the container has runAsNonRoot; choose another user", x.User)
 		}
 		out.UID = id.uid
 		out.GID = id.gid

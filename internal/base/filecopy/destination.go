@@ -1,0 +1,233 @@
+package filecopy
+
+import (
+	"archive/tar"
+	"cmp"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Destination is the place of a copy.
+type Destination struct {
+	// Path is a directory that gets the source under its Name. Otherwise it is the name of the copy.
+	Path string `json:"path"`
+	// Name is the Source's. It is empty for an archive with any entries, for which Path must be a directory.
+	Name string `json:"name,omitempty"`
+	// Chown gives the files to Owner or, if that is nil, to their owners in the archive.
+	Chown bool   `json:"chown,omitempty"`
+	Owner *Owner `json:"owner,omitempty"`
+	// SetID keeps the bits setuid and setgid.
+	SetID bool `json:"setID,omitempty"`
+}
+
+// Owner is the user and group of a file.
+type Owner struct {
+	UID int `json:"uid"`
+	GID int `json:"gid"`
+}
+
+// Unpack extracts an archive, which need not be trusted: it changes only the file or directory that Path and Name select. A file is
+// replaced only when it is complete. Existing directories keep their owners and modes.
+func (d Destination) Unpack(archive io.Reader, warnings io.Writer) error {
+	u := &unpacker{Destination: d, archive: tar.NewReader(archive), warnings: warnings}
+	first, err := u.archive.Next()
+	if errors.Is(err, io.EOF) {
+		return errors.New("there is nothing to copy")
+	} else if err != nil {
+		return err
+	}
+	isDir := d.Name == "" || d.Name == "." || first.Typeflag == tar.TypeDir
+	target, err := d.target(isDir)
+	if err != nil {
+		return err
+	}
+	if isDir {
+		return u.unpackTree(target, first)
+	}
+	if first.Typeflag == tar.TypeLink { // it would name a neighbour of the target
+		return errors.New("the archive begins with a hard link")
+	}
+	if u.root, err = os.OpenRoot(filepath.Dir(target)); err != nil {
+		return err
+	}
+	defer u.root.Close()
+	return u.unpackFile(filepath.Base(target), first)
+}
+
+// target returns the path of the copy.
+func (d Destination) target(isDir bool) (string, error) {
+	existing, err := filepath.EvalSymlinks(d.Path)
+	if errors.Is(err, fs.ErrNotExist) {
+		namesDir := strings.HasSuffix(strings.TrimSuffix(filepath.ToSlash(d.Path), "."), "/")
+		if d.Name == "" || namesDir && !isDir {
+			return "", fmt.Errorf("the directory %s does not exist; create it first", d.Path)
+		}
+		return filepath.Clean(d.Path), nil
+	} else if err != nil {
+		return "", err
+	}
+	info, err := os.Stat(existing)
+	switch {
+	case err != nil:
+		return "", err
+	case info.IsDir():
+		return filepath.Join(existing, d.Name), nil
+	case !info.Mode().IsRegular():
+		return "", fmt.Errorf("%s is neither a directory nor a regular file; choose another destination", d.Path)
+	}
+	return existing, nil
+}
+
+// unpacker extracts one archive below root.
+type unpacker struct {
+	Destination
+	archive  *tar.Reader
+	warnings io.Writer
+	root     *os.Root
+	// created has the new directories. They get their attributes last, because they may be read-only.
+	created []directory
+}
+
+type directory struct {
+	name   string
+	header *tar.Header
+}
+
+func (u *unpacker) unpackTree(target string, h *tar.Header) error {
+	isNew, err := makeDir(target, os.Mkdir, os.Lstat)
+	if err != nil {
+		return err
+	}
+	if isNew {
+		u.created = append(u.created, directory{".", h})
+	}
+	if u.root, err = os.OpenRoot(target); err != nil {
+		return err
+	}
+	defer u.root.Close()
+	for ; err == nil; h, err = u.archive.Next() {
+		if err := u.unpackEntry(h); err != nil {
+			return err
+		}
+	}
+	if !errors.Is(err, io.EOF) {
+		return err
+	}
+	for _, dir := range slices.Backward(u.created) {
+		if err := u.setAttributes(dir.name, dir.header); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// makeDir accepts an existing directory, but no link to a directory: an earlier copy may have planted that link.
+func makeDir(name string, mkdir func(string, fs.FileMode) error, lstat func(string) (fs.FileInfo, error)) (isNew bool, err error) {
+	info, err := lstat(name)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return true, mkdir(name, 0o700)
+	case err == nil && !info.IsDir():
+		return false, fmt.Errorf("cannot copy a directory to %s, which is no directory; choose another destination", name)
+	}
+	return false, err
+}
+
+// below returns the path of an entry in root.
+func (u *unpacker) below(entry string) (string, error) {
+	name, err := filepath.Rel(u.Name, filepath.FromSlash(strings.TrimLeft(entry, "/")))
+	if err != nil || !filepath.IsLocal(name) {
+		return "", fmt.Errorf("the archive's entry %q is outside the copied directory", entry)
+	}
+	return name, nil
+}
+
+func (u *unpacker) unpackEntry(h *tar.Header) error {
+	if h.Typeflag == tar.TypeXGlobalHeader {
+		return nil
+	}
+	name, err := u.below(h.Name)
+	if err != nil {
+		return err
+	}
+	if err := u.root.MkdirAll(filepath.Dir(name), 0o755); err != nil { // an archive need not list its directories
+		return err
+	}
+	if h.Typeflag != tar.TypeDir {
+		return u.unpackFile(name, h)
+	}
+	isNew, err := makeDir(name, u.root.Mkdir, u.root.Lstat)
+	if isNew {
+		u.created = append(u.created, directory{name, h})
+	}
+	return err
+}
+
+// unpackFile creates a file or link beside its place, and then renames it.
+func (u *unpacker) unpackFile(name string, h *tar.Header) (err error) {
+	incomplete := filepath.Join(filepath.Dir(name), ".incomplete-"+rand.Text())
+	defer func() { _ = u.root.Remove(incomplete) }() // it is gone after the rename
+	switch h.Typeflag {
+	case tar.TypeReg, tar.TypeGNUSparse:
+		err = u.write(incomplete)
+	case tar.TypeSymlink:
+		err = u.root.Symlink(h.Linkname, incomplete)
+	case tar.TypeLink:
+		err = u.link(h.Linkname, incomplete)
+	default:
+		warnOfSpecialFile(u.warnings, h.Name)
+		return nil
+	}
+	if err == nil && h.Typeflag != tar.TypeLink {
+		err = u.setAttributes(incomplete, h)
+	}
+	if err == nil {
+		err = u.root.Rename(incomplete, name)
+	}
+	if err != nil {
+		return fmt.Errorf("write %s: %w", filepath.Join(u.root.Name(), name), err)
+	}
+	return nil
+}
+
+func (u *unpacker) write(name string) error {
+	f, err := u.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(f, u.archive)
+	return errors.Join(err, f.Close())
+}
+
+func (u *unpacker) link(entry, name string) error {
+	original, err := u.below(entry)
+	if err != nil {
+		return err
+	}
+	return u.root.Link(original, name)
+}
+
+func (u *unpacker) setAttributes(name string, h *tar.Header) error {
+	if u.Chown {
+		owner := cmp.Or(u.Owner, &Owner{UID: h.Uid, GID: h.Gid})
+		if err := u.root.Lchown(name, owner.UID, owner.GID); err != nil {
+			return err
+		}
+	}
+	if h.Typeflag == tar.TypeSymlink {
+		return nil
+	}
+	mode := h.FileInfo().Mode()
+	if !u.SetID {
+		mode &^= fs.ModeSetuid | fs.ModeSetgid
+	}
+	return errors.Join(u.root.Chtimes(name, time.Time{}, h.ModTime), u.root.Chmod(name, mode))
+}
