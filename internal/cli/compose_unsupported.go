@@ -29,9 +29,9 @@ func unsupportedByCompose() []unsupported {
 		{"start", "wait wait-timeout=", "use `up --no-recreate --wait`"},
 		{"ps", "filter= orphans", "select with `--status`, or name the services; orphans are always listed"},
 		{"ls", "filter=", "use `grep`"},
-		{"exec", "user,u= privileged", "the command has the container's user and rights: use `run -u USER`, or the image's `runuser`"},
-		{"exec", "detach,d", "use `run -d`, or `exec SERVICE sh -c 'COMMAND >/dev/null 2>&1 &'`"},
-		{"run", "volume,v= cap-add= cap-drop= label,l= env-from-file=", "set the key in a second file, and name both files with `-f`"},
+		{"exec", "privileged", "use `-u root`, or set `privileged` in the file"},
+		{"cp", "all", "without `--index`, it copies to all containers of `up`"},
+		{"run", "cap-add= cap-drop= label,l= env-from-file=", "set the key in a second file, and name both files with `-f`"},
 		{"run", "use-aliases", "only the containers of `up` have names: use `up -d SERVICE`"},
 		{"run", "quiet,q quiet-build", "leave it out; only the command writes to standard output"},
 		{"pull", "policy=", "`pull` always pulls, and `up` pulls the missing images"},
@@ -46,7 +46,7 @@ func unsupportedByCompose() []unsupported {
 		{commands: "watch", remedy: "run `up -d --build` after a change"},
 		{commands: "images port", remedy: "`ps` shows the images and ports"},
 		{commands: "top", remedy: "use `exec SERVICE ps`"},
-		{commands: "attach cp", remedy: "use `wherry attach` or `wherry cp` with the pod that `ps -q SERVICE` prints"},
+		{commands: "attach", remedy: "use `wherry attach` with the pod that `ps -q SERVICE` prints"},
 		{commands: "events stats volumes", remedy: "use `wherry events`, `wherry top pods` or `wherry volume list`, with `-n NAMESPACE`"},
 		{commands: "version", remedy: "use `wherry version`"},
 		{commands: "bridge", remedy: "use `convert`"},
@@ -88,9 +88,6 @@ func addRefusedFlag(cmd *cobra.Command, entry, remedy string) {
 	names, hasValue := strings.CutSuffix(entry, "=")
 	name, shorthand, _ := strings.Cut(names, ",")
 	f := cmd.Flags()
-	if shorthand == "v" {
-		freeVerbosityLetter(f)
-	}
 	if hasValue {
 		f.StringP(name, shorthand, "", "")
 	} else {

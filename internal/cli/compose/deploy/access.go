@@ -183,6 +183,9 @@ func privileges(spec *corev1.PodSpec, c corev1.Container, options podspec.Option
 		add(options.Ulimits[name].Raises(name), "a raised limit "+name)
 	}
 	add(ptr.Deref(security.ProcMount, "") == corev1.UnmaskedProcMount, "all of /proc")
+	for _, name := range options.CDIDevices {
+		add(true, fmt.Sprintf("device %q, with the files of its driver", name))
+	}
 	for _, device := range options.Devices {
 		add(true, fmt.Sprintf("device %q", device.HostPath))
 	}

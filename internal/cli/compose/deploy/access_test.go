@@ -52,6 +52,7 @@ func TestHostileFileNeedsConsent(t *testing.T) {
 			want: []string{`a: a copy of "OTHER/.env"`}},
 		{name: "the node's users", keys: "userns_mode: host", want: []string{"the node's users"}},
 		{name: "a profile", keys: "security_opt: [apparmor=runc]", want: []string{`AppArmor profile "runc"`}},
+		{name: "a GPU", keys: "gpus: all", want: []string{`device "nvidia.com/gpu=all"`}},
 		{name: "a limit", keys: "ulimits: {rtprio: 99}", want: []string{"a raised limit rtprio"}},
 		{name: "line breaks", keys: `cap_add: ["A\nB"]`, want: []string{`capability A\nB`}},
 		{name: "a shared network", keys: "networks: [n]", rest: "networks: {n: {name: proxy}}", want: []string{"the network proxy"}},

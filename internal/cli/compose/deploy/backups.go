@@ -68,9 +68,10 @@ type backupPlan struct {
 
 // decide sets paths. It needs services that have been translated.
 func (b *backupPlan) decide() {
+	clear(b.paths)
 	maps.Copy(b.paths, b.record.Backups)
 	for _, m := range filter.Slice(b.services.full.Mounts, writesToNode) {
-		if c := b.paths[m.HostPath]; c != addedByFlag && c != droppedByFlag {
+		if c := b.paths[m.HostPath]; c != addedByFlag && c != droppedByFlag && !b.isRunVolume(m.Service, m.Target) {
 			b.paths[m.HostPath] = b.examine(m.HostPath)
 		}
 	}

@@ -77,7 +77,7 @@ type dataPlan struct {
 // former returns where a mount had its data at the last Up, if that is another place, and the data may still be there.
 func (p *dataPlan) former(m mount) (mount, bool) {
 	for _, old := range p.record.Mounts {
-		sameMount := old.Service == m.Service && old.Target == m.Target
+		sameMount := old.Service == m.Service && old.Target == m.Target && !p.isRunVolume(m.Service, m.Target)
 		hasData := p.claims[old.Claim] != nil || old.writesDataToNode()
 		if sameMount && old.source() != m.source() && hasData {
 			return old, true

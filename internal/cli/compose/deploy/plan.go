@@ -23,6 +23,8 @@ type request struct {
 	oneOff string
 	// publishes means that the one-off pod has host ports.
 	publishes bool
+	// runTargets has the targets of the one-off pod's mounts from `run -v`.
+	runTargets []string
 }
 
 func (p *request) replicated() bool { return *p.options.Replicated }

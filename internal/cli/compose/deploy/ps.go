@@ -147,22 +147,3 @@ func published(c *corev1.Container) string {
 	}
 	return strings.Join(ports, ", ")
 }
-
-// Running returns the pod and the container of a service's replica with an index, counted from 1.
-func (p *Project) Running(ctx context.Context, name string, index int) (pod, container string, err error) {
-	s, err := p.store.readWorkloads(ctx)
-	if err != nil {
-		return "", "", err
-	}
-	if w, service := find(s.workloads, name); w != nil {
-		for _, c := range instances(w, service, s.pods) {
-			if c.index == index && c.status.State.Running != nil {
-				return c.pod.Name, c.Container, nil
-			}
-		}
-	}
-	if index != 1 {
-		return "", "", fmt.Errorf("service %q is not running container #%d", name, index)
-	}
-	return "", "", fmt.Errorf("service %q is not running", name)
-}

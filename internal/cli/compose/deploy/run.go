@@ -3,9 +3,10 @@ package deploy
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
+	"slices"
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -17,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
@@ -34,6 +36,10 @@ type RunOptions struct {
 	Service string
 	// Name is the name of the pod. The default is random.
 	Name string
+	// Volumes has further mounts, as SOURCE:TARGET[:OPTIONS].
+	Volumes []string
+	// Attach means that the command starts only when the caller attaches to the container.
+	Attach bool
 	// Stdin means that the caller attaches to the container's input, and ServicePorts that the ports are published.
 	Stdin, TTY, ServicePorts bool
 }
@@ -60,29 +66,15 @@ func oneOffSupport(t translate.Workload) []translate.Object {
 // Run starts a service's dependencies, and then a one-off pod of the service. It returns the pod, also with an error if it
 // has created it.
 func (p *Project) Run(ctx context.Context, file *project.Project, o RunOptions) (*corev1.Pod, error) {
-	o.Services = []string{o.Service}
-	pl, err := p.newPlan(ctx, file, o.UpOptions)
+	pl, w, err := p.planRun(ctx, file, o)
 	if err != nil {
 		return nil, err
 	}
-	if t, _, found := pl.services.result.Find(o.Service); found && len(t.Services) > 1 {
-		return nil, fmt.Errorf("service %s shares its pod with others, so it cannot run alone: use `wherry compose exec`", o.Service)
-	}
-	if o.ServicePorts && pl.replicated() {
-		return nil, fmt.Errorf("a replicated project publishes only the ports of `up`: use `wherry -n %s port-forward`", p.Namespace)
-	}
-	pl.oneOff = o.Service
-	pl.publishes = o.ServicePorts
-	if err := pl.complete(ctx); err != nil {
-		return nil, err
-	}
-	t, _, found := pl.services.result.Find(o.Service)
-	if !found {
-		return nil, fmt.Errorf("no such service: %s", o.Service)
-	}
-	w, err := pl.changes.workloadOf(t)
-	if err != nil {
-		return nil, err
+	pod := oneOffPod(w, o)
+	if o.Attach {
+		if err := setAwaitAttach(pod); err != nil {
+			return nil, err
+		}
 	}
 	if err := pl.rollout.carryOut(ctx); err != nil {
 		return nil, err
@@ -90,7 +82,7 @@ func (p *Project) Run(ctx context.Context, file *project.Project, o RunOptions) 
 	if err := p.awaitAccount(ctx); err != nil {
 		return nil, err
 	}
-	pod, err := p.Kube.CoreV1().Pods(p.Namespace).Create(ctx, oneOffPod(w, o), metav1.CreateOptions{FieldManager: fieldManager})
+	pod, err = p.Kube.CoreV1().Pods(p.Namespace).Create(ctx, pod, metav1.CreateOptions{FieldManager: fieldManager})
 	if err != nil {
 		return nil, err
 	}
@@ -98,13 +90,62 @@ func (p *Project) Run(ctx context.Context, file *project.Project, o RunOptions) 
 	defer progress.Done()
 	began := time.Now()
 	return pod, p.watcher.watchOneOff(ctx, pod, func(c instance) (bool, error) {
+		if c.waitingReason() == podspec.WaitingForAttach {
+			return true, nil
+		}
 		progress.Set(c.delay())
 		started, err := c.meets(types.ServiceConditionStarted, time.Since(began))
 		if err != nil {
 			return false, fmt.Errorf("container %s %w", c.Alias, err)
 		}
+		if started && o.Attach {
+			return false, fmt.Errorf("container %s has started for another client, which gets its output", c.Alias)
+		}
 		return started, nil
 	})
+}
+
+// planRun returns the complete plan of a Run, and the workload of which the one-off pod is a copy.
+func (p *Project) planRun(ctx context.Context, file *project.Project, o RunOptions) (*plan, *workload, error) {
+	o.Services = []string{o.Service}
+	var targets []string
+	for _, text := range o.Volumes {
+		target, err := file.AddVolume(o.Service, text)
+		if err != nil {
+			return nil, nil, fmt.Errorf("--volume %s: %w", text, err)
+		}
+		targets = append(targets, target)
+	}
+	pl, err := p.newPlan(ctx, file, o.UpOptions)
+	if err != nil {
+		return nil, nil, err
+	}
+	if t, _, found := pl.services.result.Find(o.Service); found && len(t.Services) > 1 {
+		return nil, nil, fmt.Errorf("service %s shares its pod with others, so it cannot run alone: use `wherry compose exec`", o.Service)
+	}
+	if o.ServicePorts && pl.replicated() {
+		return nil, nil, fmt.Errorf("a replicated project publishes only the ports of `up`: use `wherry -n %s port-forward`", p.Namespace)
+	}
+	pl.oneOff = o.Service
+	pl.publishes = o.ServicePorts
+	pl.runTargets = targets
+	pl.backups.decide() // again, without those mounts
+	if err := pl.services.checkRunVolumes(); err != nil {
+		return nil, nil, err
+	}
+	granted := slices.Clone(pl.record.Granted)
+	if err := pl.complete(ctx); err != nil {
+		return nil, nil, err
+	}
+	if len(targets) > 0 { // consent to a path for one command must not let the file mount that path later
+		pl.record.Granted = filter.Slice(pl.record.Granted, func(text string) bool { return slices.Contains(granted, text) })
+	}
+	t, _, found := pl.services.result.Find(o.Service)
+	if !found {
+		return nil, nil, fmt.Errorf("no such service: %s", o.Service)
+	}
+	w, err := pl.changes.workloadOf(t)
+	return pl, w, err
 }
 
 func (p *rollout) awaitForOneOff(ctx context.Context, s *starter) error {
@@ -153,20 +194,23 @@ func oneOffPod(w *workload, o RunOptions) *corev1.Pod {
 	return pod
 }
 
-// CopyOutput copies a one-off pod's output from its start. With follow, it continues until the container ends.
-func (p *Project) CopyOutput(ctx context.Context, pod *corev1.Pod, follow bool, to io.Writer) error {
-	options := &corev1.PodLogOptions{Container: pod.Spec.Containers[0].Name, Follow: follow}
-	stream, err := p.Kube.CoreV1().Pods(p.Namespace).GetLogs(pod.Name, options).Stream(ctx)
+func setAwaitAttach(pod *corev1.Pod) error {
+	all, err := podspec.OptionsOf(pod.Annotations, &pod.Spec)
 	if err != nil {
 		return err
 	}
-	defer stream.Close()
-	_, err = io.Copy(to, stream)
-	return cmp.Or(ctx.Err(), err)
+	name := pod.Spec.Containers[0].Name
+	o := all[name]
+	o.AwaitAttach = true
+	text, err := json.Marshal(with(all, name, o))
+	pod.Annotations[podspec.ContainerOptions] = string(text)
+	return err
 }
 
-// ExitCode waits for the end of a one-off pod.
+// ExitCode waits until the node reports the end of a one-off pod whose output has ended.
 func (p *Project) ExitCode(ctx context.Context, pod *corev1.Pod) (int, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, startLimit, errors.New("the command has ended, but its node reports no exit code"))
+	defer cancel()
 	var code int
 	err := p.watcher.watchOneOff(ctx, pod, func(c instance) (bool, error) {
 		exit := c.exit()
@@ -178,15 +222,10 @@ func (p *Project) ExitCode(ctx context.Context, pod *corev1.Pod) (int, error) {
 		}
 		return exit != nil, nil
 	})
-	return code, err
-}
-
-// StillRuns reports whether a one-off pod continues for a minute, as opposed to having just ended.
-func (p *Project) StillRuns(ctx context.Context, pod *corev1.Pod) bool {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	_, err := p.ExitCode(ctx, pod)
-	return err != nil
+	if err != nil {
+		return 0, cmp.Or(context.Cause(ctx), err)
+	}
+	return code, nil
 }
 
 // DeletePod deletes a one-off pod, and does not wait for it.

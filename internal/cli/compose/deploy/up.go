@@ -195,7 +195,9 @@ func (p *rollout) carryOut(ctx context.Context) error {
 	if err := p.fillClaims(ctx); err != nil {
 		return err
 	}
+	before := p.record
 	p.recordResult()
+	p.forgetRunVolumes(before)
 	if err := p.store.save(ctx, p.state); err != nil {
 		return err
 	}

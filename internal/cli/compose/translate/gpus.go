@@ -47,7 +47,8 @@ func (c *container) cdiNames(key string, r types.DeviceRequest) []string {
 	case r.Driver == "cdi" && len(r.IDs) > 0:
 		return r.IDs
 	case !isNVIDIA:
-		c.refuse(key, "only the driver nvidia, and cdi with device_ids, are supported", "name /dev/dri, /dev/kfd or a CDI device in `devices`")
+		c.refuse(key, "only the driver nvidia, and cdi with device_ids, are supported",
+			"name /dev/dri, /dev/kfd or a CDI device in `devices`")
 		return nil
 	case len(r.IDs) > 0:
 		return nvidiaNames(r.IDs)

@@ -16,6 +16,7 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/cli/compose/keys"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 )
@@ -257,5 +258,31 @@ secrets: {..: {file: ./..s}}`, "..s", "s")
 	}
 	if !slices.Contains(r.Mounts, Mount{Service: "..", Target: "/host", Source: "/", Place: OnNode, HostPath: "/"}) || len(r.Claims) != 4 {
 		t.Errorf("got the mounts %+v, want / and four claims", r.Mounts)
+	}
+}
+
+func TestGPUsBecomeCDIDevices(t *testing.T) {
+	reserve := func(device string) string {
+		return "deploy: {resources: {reservations: {devices: [{" + device + "}]}}}"
+	}
+	for _, c := range []struct{ name, keys, want string }{
+		{"all", "gpus: all", "nvidia.com/gpu=all"},
+		{"a count", "gpus: [{count: 2}]", "nvidia.com/gpu=0 nvidia.com/gpu=1"},
+		{"no count", reserve("capabilities: [gpu]"), "nvidia.com/gpu=all"},
+		{"IDs", reserve("driver: nvidia, device_ids: ['3', GPU-1f], capabilities: [gpu]"), "nvidia.com/gpu=3 nvidia.com/gpu=GPU-1f"},
+		{"the driver cdi", reserve("driver: cdi, device_ids: [amd.com/gpu=0], capabilities: [gpu]"), "amd.com/gpu=0"},
+		{"a device", "devices: [nvidia.com/gpu=1]", "nvidia.com/gpu=1"},
+		{"the runtime", "runtime: nvidia, environment: {NVIDIA_VISIBLE_DEVICES: '1,2'}", "nvidia.com/gpu=1 nvidia.com/gpu=2"},
+		{"the runtime and a count", "runtime: nvidia, gpus: [{count: 1}]", "nvidia.com/gpu=0"},
+	} {
+		r := Project(load(t, "services: {a: {image: i, "+c.keys+"}}"), withImage())
+		if len(r.Refusals) > 0 {
+			t.Fatalf("%s: %v", c.name, r.Refusals)
+		}
+		pod := template(r.Workloads[0])
+		options, err := podspec.OptionsOf(pod.Annotations, &pod.Spec)
+		if got := strings.Join(options["a"].CDIDevices, " "); got != c.want || err != nil {
+			t.Errorf("%s: got %q, %v; want %q", c.name, got, err, c.want)
+		}
 	}
 }

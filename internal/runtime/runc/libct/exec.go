@@ -35,7 +35,7 @@ func execute(l *shim.Launch) (*shim.Launched, *libcontainer.Process, error) {
 		}
 		// The kernel takes only the low 32 bits of a number from the container's /etc/passwd, and -1 would keep root.
 		if x.NonRoot && (id.uid <= 0 || id.uid > math.MaxInt32) {
-			return nil, nil, shim.Errorf(shim.KindInvalid, "user %q is root, but the container has runAsNonRoot; choose another user", x.User)
+			return nil, nil, shim.Errorf(shim.KindInvalid, "user %q is root, which runAsNonRoot forbids; choose another user", x.User)
 		}
 		out.UID = id.uid
 		out.GID = id.gid
