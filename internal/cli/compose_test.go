@@ -115,11 +115,10 @@ func TestManualListsWhatComposeRefuses(t *testing.T) {
 	}
 }
 
-func TestExecWrapsItsCommand(t *testing.T) {
+func TestVariablesOfAProcess(t *testing.T) {
 	t.Setenv("HERE", "1")
-	f := processFlags{env: []string{"A=b c", "HERE", "UNSET_VARIABLE"}, workdir: "/srv"}
-	want := []string{"sh", "-c", `cd -- "$0" && exec "$@"`, "/srv", "env", "A=b c", "HERE=1", "ls"}
-	if diff := cmp.Diff(want, f.wrap([]string{"--", "ls"})); diff != "" {
+	f := processFlags{env: []string{"A=b c", "HERE", "UNSET_VARIABLE"}}
+	if diff := cmp.Diff([]string{"A=b c", "HERE=1"}, f.variables().ToMapping().Values()); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }

@@ -133,8 +133,8 @@ volumes: {data: {}}`
 			w.storeTyped(pod, "Pod")
 		})
 	}
-	if pod, _, err := w.project().Running(t.Context(), "web", 1); err != nil || pod == "0-web" {
-		t.Errorf("exec would use the pod %q: %v", pod, err)
+	if all, err := w.project().Running(t.Context(), "web", 1); err != nil || all[0].pod == "0-web" {
+		t.Errorf("exec would use %+v: %v", all, err)
 	}
 	for _, c := range []struct {
 		name, taints string

@@ -202,7 +202,11 @@ func setAwaitAttach(pod *corev1.Pod) error {
 	name := pod.Spec.Containers[0].Name
 	o := all[name]
 	o.AwaitAttach = true
-	text, err := json.Marshal(with(all, name, o))
+	if all == nil {
+		all = map[string]podspec.Options{}
+	}
+	all[name] = o
+	text, err := json.Marshal(all)
 	pod.Annotations[podspec.ContainerOptions] = string(text)
 	return err
 }

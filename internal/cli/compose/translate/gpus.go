@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"k8s.io/apimachinery/pkg/types"
+	"github.com/compose-spec/compose-go/v2/types"
 	"k8s.io/utils/ptr"
 )
 
