@@ -773,7 +773,18 @@ type ExecStart struct {
 	// Connect the standard error.
 	Stderr bool `protobuf:"varint,7,opt,name=stderr,proto3" json:"stderr,omitempty"`
 	// Allocate a terminal, whose output arrives as stdout.
-	Tty           bool `protobuf:"varint,8,opt,name=tty,proto3" json:"tty,omitempty"`
+	Tty bool `protobuf:"varint,8,opt,name=tty,proto3" json:"tty,omitempty"`
+	// USER or USER:GROUP, as names in the container or as numbers. Empty for the container's
+	// user. It needs the verb create on pods, and a pod that Pod Security would admit now.
+	// A container with runAsNonRoot refuses root.
+	User string `protobuf:"bytes,9,opt,name=user,proto3" json:"user,omitempty"`
+	// Further variables of the command, each as NAME=VALUE.
+	Env []string `protobuf:"bytes,10,rep,name=env,proto3" json:"env,omitempty"`
+	// The command's absolute working directory. Empty for the container's.
+	WorkingDir string `protobuf:"bytes,11,opt,name=working_dir,json=workingDir,proto3" json:"working_dir,omitempty"`
+	// Answer with the exit code 0 once the command runs, and leave it running. Its input is
+	// empty, and its output is discarded.
+	Detach        bool `protobuf:"varint,12,opt,name=detach,proto3" json:"detach,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -860,6 +871,34 @@ func (x *ExecStart) GetStderr() bool {
 func (x *ExecStart) GetTty() bool {
 	if x != nil {
 		return x.Tty
+	}
+	return false
+}
+
+func (x *ExecStart) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *ExecStart) GetEnv() []string {
+	if x != nil {
+		return x.Env
+	}
+	return nil
+}
+
+func (x *ExecStart) GetWorkingDir() string {
+	if x != nil {
+		return x.WorkingDir
+	}
+	return ""
+}
+
+func (x *ExecStart) GetDetach() bool {
+	if x != nil {
+		return x.Detach
 	}
 	return false
 }
@@ -1537,7 +1576,7 @@ const file_wherry_v1_pods_proto_rawDesc = "" +
 	"\x06resize\x18\x03 \x01(\v2\x17.wherry.v1.TerminalSizeH\x00R\x06resize\x12!\n" +
 	"\vclose_stdin\x18\x04 \x01(\bH\x00R\n" +
 	"closeStdinB\t\n" +
-	"\arequest\"\xcb\x01\n" +
+	"\arequest\"\xaa\x02\n" +
 	"\tExecStart\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x1c\n" +
@@ -1546,7 +1585,13 @@ const file_wherry_v1_pods_proto_rawDesc = "" +
 	"\x05stdin\x18\x05 \x01(\bR\x05stdin\x12\x16\n" +
 	"\x06stdout\x18\x06 \x01(\bR\x06stdout\x12\x16\n" +
 	"\x06stderr\x18\a \x01(\bR\x06stderr\x12\x10\n" +
-	"\x03tty\x18\b \x01(\bR\x03tty\"<\n" +
+	"\x03tty\x18\b \x01(\bR\x03tty\x12\x12\n" +
+	"\x04user\x18\t \x01(\tR\x04user\x12\x10\n" +
+	"\x03env\x18\n" +
+	" \x03(\tR\x03env\x12\x1f\n" +
+	"\vworking_dir\x18\v \x01(\tR\n" +
+	"workingDir\x12\x16\n" +
+	"\x06detach\x18\f \x01(\bR\x06detach\"<\n" +
 	"\fTerminalSize\x12\x14\n" +
 	"\x05width\x18\x01 \x01(\x05R\x05width\x12\x16\n" +
 	"\x06height\x18\x02 \x01(\x05R\x06height\"y\n" +

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -192,6 +194,7 @@ func (p *processFlags) applyTo(s types.ServiceConfig, command []string) types.Se
 
 // followOneOff connects the terminal or the streams to a pod of `run`, and returns its exit code as an error.
 func (c *composeCommands) followOneOff(ctx context.Context, p *deploy.Project, pod *corev1.Pod, streams exec.StreamOptions) error {
+	signal.Ignore(syscall.SIGPIPE) // `run --rm … | head` must still remove its container
 	start := &wherryv1.ExecStart{Namespace: pod.Namespace, Pod: pod.Name, Container: pod.Spec.Containers[0].Name}
 	code, err := c.runWithStreams(ctx, start, streams)
 	if err == nil {
