@@ -53,7 +53,7 @@ func composeCommand(s *session) *cobra.Command {
 	f.StringArrayVar(&c.files.Profiles, "profile", nil, "profiles to enable")
 	grpcAddressFlag(root.PersistentFlags(), &c.address)
 	root.AddCommand(c.up(), c.down(), c.ps(), c.logs(), c.exec(), c.runOnce(), c.cp(), c.restart(), c.stop(), c.start(),
-		c.pull(), c.config(), c.convert(), c.ls(), c.history(), c.restore())
+		c.rm(), c.port(), c.pull(), c.config(), c.convert(), c.ls(), c.history(), c.restore())
 	refuseUnsupported(root)
 	return root
 }

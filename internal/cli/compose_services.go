@@ -55,6 +55,29 @@ func (c *composeCommands) restart() *cobra.Command {
 	return cmd
 }
 
+func (c *composeCommands) rm() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "rm [SERVICE…]",
+		Short: "Remove stopped services",
+		Long:  "Remove stopped services, with their logs and the files outside their volumes. The volumes stay.",
+	}
+	f := cmd.Flags()
+	freeVerbosityLetter(f)
+	force := f.BoolP("force", "f", false, "do not ask")
+	f.StringVar(c.flags.APIServer, "server", "", "") // frees the letter of kubectl's flag
+	f.Lookup("server").Hidden = true
+	stop := f.BoolP("stop", "s", false, "stop the services first")
+	cmd.RunE = c.withName(allArguments, func(ctx context.Context, p *deploy.Project, _ *project.Project, services []string) error {
+		if *stop {
+			if err := p.Stop(ctx, services, nil); err != nil {
+				return err
+			}
+		}
+		return p.RemoveStopped(ctx, services, *force)
+	})
+	return cmd
+}
+
 func (c *composeCommands) ps() *cobra.Command {
 	cmd := &cobra.Command{Use: "ps [SERVICE…]", Short: "List the project's containers"}
 	f := cmd.Flags()
@@ -62,9 +85,17 @@ func (c *composeCommands) ps() *cobra.Command {
 	quiet := f.BoolP("quiet", "q", false, "print only the names of the pods")
 	onlyServices := f.Bool("services", false, "print only the names of the services")
 	states := f.StringArray("status", nil, "only containers in this state: created, running, restarting, removing or exited")
-	format := f.String("format", "table", "table, or json for one object per line")
+	format := f.String("format", "table", "table, json for one object per line, or a template such as {{.Name}}")
+	filters := f.StringArray("filter", nil, "status=STATE, like --status")
 	noTrunc := f.Bool("no-trunc", false, "do not shorten the commands")
-	cmd.PreRunE = func(*cobra.Command, []string) error { return checkChoice("format", *format, "table", "json") }
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		more, err := statesOf(*filters)
+		*states = append(*states, more...)
+		if err != nil || strings.Contains(*format, "{{") {
+			return err
+		}
+		return checkChoice("format", *format, "table", "json")
+	}
 	cmd.RunE = c.withName(allArguments, func(ctx context.Context, p *deploy.Project, _ *project.Project, services []string) error {
 		rows, err := p.Containers(ctx, services)
 		if err != nil {
@@ -84,6 +115,7 @@ func (c *composeCommands) ps() *cobra.Command {
 			printColumn(c.console, rows, func(row deploy.Container) string { return row.Service })
 			return nil
 		default:
+			p.AddExitCodes(ctx, rows)
 			return c.printContainers(rows, *format, *noTrunc)
 		}
 	})
@@ -109,6 +141,9 @@ func (c *composeCommands) printContainers(rows []deploy.Container, format string
 			}
 		}
 		return nil
+	}
+	if format != "table" {
+		return printByTemplate(c.Out, rows, format)
 	}
 	const commandWidth = 20
 	w := newTable(c.Out)

@@ -49,7 +49,9 @@ func TestComposeWithoutCluster(t *testing.T) {
 		{args: "--dry-run down", failure: "only `up --dry-run` exists"},
 		{args: "down --dry-run", failure: "only `up --dry-run` exists"},
 		{args: "--progress plain up", failure: "--progress is not supported"},
-		{args: "rm -fsv web", failure: "use `down SERVICE`"},
+		{args: "rm -fsv web", failure: "`down -v SERVICE` moves"},
+		{args: "rm -fs web", failure: needsCluster},
+		{args: "ps --filter name=web", failure: "--filter must be status=STATE"},
 		{args: "run -p 8080:80 web", failure: needsCluster},
 		{args: "up --no-start --no-recreate --dry-run", failure: needsCluster},
 		// These letters are also those of the flags before the command, or of kubectl's.

@@ -30,6 +30,9 @@ type Container struct {
 	Ports                 string
 	// URLs says where a browser reaches the container.
 	URLs []string `json:",omitempty"`
+
+	// stopped is the workload of a service that has no pod left.
+	stopped *workload
 }
 
 // Containers lists the containers of the named services, or of all services, by name.
@@ -75,6 +78,7 @@ func (p *Project) describeWithoutPod(w *workload, s service) Container {
 	if w.stopped || w.ended() {
 		row.State = "exited"
 		row.Status = "Exited"
+		row.stopped = w
 	}
 	return row
 }
@@ -134,6 +138,22 @@ func (c instance) health(spec *corev1.Container, age time.Duration) string {
 	default:
 		return "unhealthy"
 	}
+}
+
+// PublishedAt returns the address at which a service publishes a port such as "80/tcp".
+func (p *Project) PublishedAt(ctx context.Context, service, port string) (string, error) {
+	rows, err := p.Containers(ctx, []string{service})
+	if err != nil {
+		return "", err
+	}
+	for _, row := range rows {
+		for mapping := range strings.SplitSeq(row.Ports, ", ") {
+			if address, ok := strings.CutSuffix(mapping, "->"+port); ok {
+				return address, nil
+			}
+		}
+	}
+	return "", fmt.Errorf("no running container of service %q publishes port %s: `wherry compose ps` shows the ports", service, port)
 }
 
 func published(c *corev1.Container) string {

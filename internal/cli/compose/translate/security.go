@@ -149,6 +149,10 @@ func (c *container) addOptions() {
 // addPodSettings adds the service's settings that Kubernetes has only for pods.
 func (c *container) addPodSettings() {
 	sc := c.pod.spec.SecurityContext
+	// In Docker, USER:GROUP drops the groups that the image gives the user. In a shared pod, that would hit other services too.
+	if strings.Contains(c.config.User, ":") && len(c.pod.members) == 1 {
+		sc.SupplementalGroupsPolicy = new(corev1.SupplementalGroupsPolicyStrict)
+	}
 	for _, group := range c.config.GroupAdd {
 		if id := c.groupID("group_add", group); id != nil && !slices.Contains(sc.SupplementalGroups, *id) {
 			sc.SupplementalGroups = append(sc.SupplementalGroups, *id)
