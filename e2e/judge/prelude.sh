@@ -84,7 +84,7 @@ runs() {
 	await "compose exec -T $1 true"
 }
 
-# kept SERVICE TOPIC compares the hostname, address or mac of the last two starts of such a service.
+# kept SERVICE TOPIC compares the hostname or address of the last two starts of such a service.
 kept() {
 	local values
 	mapfile -t values < <(grep -o "$2 [^ ]*" "shared/$1")

@@ -35,7 +35,6 @@ func reportProcess() error {
 func reportFiles() error {
 	for topic, path := range map[string]string{
 		"hostname":      "/proc/sys/kernel/hostname",
-		"domainname":    "/proc/sys/kernel/domainname",
 		"hostname-file": "/etc/hostname",
 		"hosts":         "/etc/hosts",
 		"resolver":      "/etc/resolv.conf",
@@ -96,8 +95,6 @@ func reportNetwork() error {
 			if prefix, ok := a.(*net.IPNet); ok && prefix.IP.IsGlobalUnicast() {
 				fmt.Println("interface", i.Name)
 				fmt.Println("address", prefix.IP)
-				fmt.Println("subnet", prefix)
-				fmt.Println("mac", i.HardwareAddr)
 			}
 		}
 	}
