@@ -398,7 +398,7 @@ func (x *UnavailablePlace) GetMessage() string {
 // RestorePoint is a moment of an application.
 type RestorePoint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The ID of the first copy. The ID of any of its copies names a point.
+	// Usually the ID of the first copy. The ID of any of its copies names a point.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The moment that the newest copy shows.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
@@ -923,7 +923,7 @@ type RestorePlan struct {
 	UpdatedObjects []string `protobuf:"bytes,4,rep,name=updated_objects,json=updatedObjects,proto3" json:"updated_objects,omitempty"`
 	// The moment that the objects are from. Absent if no object returns.
 	ObjectsTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=objects_time,json=objectsTime,proto3" json:"objects_time,omitempty"`
-	// The pods that are stopped.
+	// The pods that are stopped; for a Compose project, their services.
 	StoppedPods []string `protobuf:"bytes,6,rep,name=stopped_pods,json=stoppedPods,proto3" json:"stopped_pods,omitempty"`
 	// Where the result is not of one moment, and what is left out.
 	Warnings []string `protobuf:"bytes,7,rep,name=warnings,proto3" json:"warnings,omitempty"`
@@ -1293,6 +1293,253 @@ func (x *CancelRestoreResponse) GetUnrestoredClaims() []string {
 	return nil
 }
 
+// The request of CreateUpdatePoint.
+type CreateUpdatePointRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required. The project's namespace.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// The next images of each workload, by its name: a sorted list of NAME=ID, joined by commas.
+	Versions map[string]string `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The ID of an earlier point that the new point must not displace.
+	KeepPoint string `protobuf:"bytes,3,opt,name=keep_point,json=keepPoint,proto3" json:"keep_point,omitempty"`
+	// Only say what the point needs, and change nothing.
+	ValidateOnly  bool `protobuf:"varint,4,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateUpdatePointRequest) Reset() {
+	*x = CreateUpdatePointRequest{}
+	mi := &file_wherry_v1_history_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateUpdatePointRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateUpdatePointRequest) ProtoMessage() {}
+
+func (x *CreateUpdatePointRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_history_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateUpdatePointRequest.ProtoReflect.Descriptor instead.
+func (*CreateUpdatePointRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_history_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *CreateUpdatePointRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *CreateUpdatePointRequest) GetVersions() map[string]string {
+	if x != nil {
+		return x.Versions
+	}
+	return nil
+}
+
+func (x *CreateUpdatePointRequest) GetKeepPoint() string {
+	if x != nil {
+		return x.KeepPoint
+	}
+	return ""
+}
+
+func (x *CreateUpdatePointRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+// The response of CreateUpdatePoint.
+type CreateUpdatePointResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The point's ID. Empty with validate_only, and if there are no data.
+	Point string `protobuf:"bytes,1,opt,name=point,proto3" json:"point,omitempty"`
+	// The workloads that get other images, and have data or depend on services with data.
+	UpdatedWorkloads []string `protobuf:"bytes,2,rep,name=updated_workloads,json=updatedWorkloads,proto3" json:"updated_workloads,omitempty"`
+	// The workloads that must not run while the point is made.
+	StoppedWorkloads []string `protobuf:"bytes,3,rep,name=stopped_workloads,json=stoppedWorkloads,proto3" json:"stopped_workloads,omitempty"`
+	// The point's claims, and the paths of its directories.
+	Data []string `protobuf:"bytes,4,rep,name=data,proto3" json:"data,omitempty"`
+	// Which data the point leaves out, and why.
+	Warnings      []string `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateUpdatePointResponse) Reset() {
+	*x = CreateUpdatePointResponse{}
+	mi := &file_wherry_v1_history_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateUpdatePointResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateUpdatePointResponse) ProtoMessage() {}
+
+func (x *CreateUpdatePointResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_history_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateUpdatePointResponse.ProtoReflect.Descriptor instead.
+func (*CreateUpdatePointResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_history_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *CreateUpdatePointResponse) GetPoint() string {
+	if x != nil {
+		return x.Point
+	}
+	return ""
+}
+
+func (x *CreateUpdatePointResponse) GetUpdatedWorkloads() []string {
+	if x != nil {
+		return x.UpdatedWorkloads
+	}
+	return nil
+}
+
+func (x *CreateUpdatePointResponse) GetStoppedWorkloads() []string {
+	if x != nil {
+		return x.StoppedWorkloads
+	}
+	return nil
+}
+
+func (x *CreateUpdatePointResponse) GetData() []string {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *CreateUpdatePointResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+// The request of RememberProject.
+type RememberProjectRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required. The project's namespace.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Only check the request, and change nothing.
+	ValidateOnly  bool `protobuf:"varint,2,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RememberProjectRequest) Reset() {
+	*x = RememberProjectRequest{}
+	mi := &file_wherry_v1_history_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RememberProjectRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RememberProjectRequest) ProtoMessage() {}
+
+func (x *RememberProjectRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_history_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RememberProjectRequest.ProtoReflect.Descriptor instead.
+func (*RememberProjectRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_history_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *RememberProjectRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *RememberProjectRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+// The response of RememberProject.
+type RememberProjectResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RememberProjectResponse) Reset() {
+	*x = RememberProjectResponse{}
+	mi := &file_wherry_v1_history_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RememberProjectResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RememberProjectResponse) ProtoMessage() {}
+
+func (x *RememberProjectResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_history_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RememberProjectResponse.ProtoReflect.Descriptor instead.
+func (*RememberProjectResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_history_proto_rawDescGZIP(), []int{16}
+}
+
 var File_wherry_v1_history_proto protoreflect.FileDescriptor
 
 const file_wherry_v1_history_proto_rawDesc = "" +
@@ -1389,7 +1636,26 @@ const file_wherry_v1_history_proto_rawDesc = "" +
 	"\rvalidate_only\x18\x03 \x01(\bR\fvalidateOnly\"m\n" +
 	"\x15CancelRestoreResponse\x12'\n" +
 	"\x0frestored_claims\x18\x01 \x03(\tR\x0erestoredClaims\x12+\n" +
-	"\x11unrestored_claims\x18\x02 \x03(\tR\x10unrestoredClaims*\xbf\x02\n" +
+	"\x11unrestored_claims\x18\x02 \x03(\tR\x10unrestoredClaims\"\x88\x02\n" +
+	"\x18CreateUpdatePointRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12M\n" +
+	"\bversions\x18\x02 \x03(\v21.wherry.v1.CreateUpdatePointRequest.VersionsEntryR\bversions\x12\x1d\n" +
+	"\n" +
+	"keep_point\x18\x03 \x01(\tR\tkeepPoint\x12#\n" +
+	"\rvalidate_only\x18\x04 \x01(\bR\fvalidateOnly\x1a;\n" +
+	"\rVersionsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbb\x01\n" +
+	"\x19CreateUpdatePointResponse\x12\x14\n" +
+	"\x05point\x18\x01 \x01(\tR\x05point\x12+\n" +
+	"\x11updated_workloads\x18\x02 \x03(\tR\x10updatedWorkloads\x12+\n" +
+	"\x11stopped_workloads\x18\x03 \x03(\tR\x10stoppedWorkloads\x12\x12\n" +
+	"\x04data\x18\x04 \x03(\tR\x04data\x12\x1a\n" +
+	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"[\n" +
+	"\x16RememberProjectRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12#\n" +
+	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\"\x19\n" +
+	"\x17RememberProjectResponse*\xbf\x02\n" +
 	"\x12RestorePointReason\x12$\n" +
 	" RESTORE_POINT_REASON_UNSPECIFIED\x10\x00\x12\"\n" +
 	"\x1eRESTORE_POINT_REASON_SCHEDULED\x10\x01\x12\"\n" +
@@ -1404,11 +1670,13 @@ const file_wherry_v1_history_proto_rawDesc = "" +
 	"\x15DATA_COPY_FORM_VOLUME\x10\x01\x12\x18\n" +
 	"\x14DATA_COPY_FORM_TRASH\x10\x02\x12\x1b\n" +
 	"\x17DATA_COPY_FORM_SNAPSHOT\x10\x03\x12\x19\n" +
-	"\x15DATA_COPY_FORM_BACKUP\x10\x042\xa7\x02\n" +
+	"\x15DATA_COPY_FORM_BACKUP\x10\x042\xe1\x03\n" +
 	"\aHistory\x12c\n" +
 	"\x11ListRestorePoints\x12#.wherry.v1.ListRestorePointsRequest\x1a$.wherry.v1.ListRestorePointsResponse\"\x03\x90\x02\x01\x12c\n" +
 	"\x12RestoreApplication\x12$.wherry.v1.RestoreApplicationRequest\x1a%.wherry.v1.RestoreApplicationResponse0\x01\x12R\n" +
-	"\rCancelRestore\x12\x1f.wherry.v1.CancelRestoreRequest\x1a .wherry.v1.CancelRestoreResponseBQ\n" +
+	"\rCancelRestore\x12\x1f.wherry.v1.CancelRestoreRequest\x1a .wherry.v1.CancelRestoreResponse\x12^\n" +
+	"\x11CreateUpdatePoint\x12#.wherry.v1.CreateUpdatePointRequest\x1a$.wherry.v1.CreateUpdatePointResponse\x12X\n" +
+	"\x0fRememberProject\x12!.wherry.v1.RememberProjectRequest\x1a\".wherry.v1.RememberProjectResponseBQ\n" +
 	"\rdev.wherry.v1B\fHistoryProtoP\x01Z0github.com/wherry-project/wherry/client/wherryv1b\x06proto3"
 
 var (
@@ -1424,7 +1692,7 @@ func file_wherry_v1_history_proto_rawDescGZIP() []byte {
 }
 
 var file_wherry_v1_history_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_wherry_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_wherry_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_wherry_v1_history_proto_goTypes = []any{
 	(RestorePointReason)(0),            // 0: wherry.v1.RestorePointReason
 	(DataCopyForm)(0),                  // 1: wherry.v1.DataCopyForm
@@ -1441,43 +1709,53 @@ var file_wherry_v1_history_proto_goTypes = []any{
 	(*ClaimRestore)(nil),               // 12: wherry.v1.ClaimRestore
 	(*CancelRestoreRequest)(nil),       // 13: wherry.v1.CancelRestoreRequest
 	(*CancelRestoreResponse)(nil),      // 14: wherry.v1.CancelRestoreResponse
-	(*OmittedPath)(nil),                // 15: wherry.v1.OmittedPath
-	(*timestamppb.Timestamp)(nil),      // 16: google.protobuf.Timestamp
-	(*Progress)(nil),                   // 17: wherry.v1.Progress
+	(*CreateUpdatePointRequest)(nil),   // 15: wherry.v1.CreateUpdatePointRequest
+	(*CreateUpdatePointResponse)(nil),  // 16: wherry.v1.CreateUpdatePointResponse
+	(*RememberProjectRequest)(nil),     // 17: wherry.v1.RememberProjectRequest
+	(*RememberProjectResponse)(nil),    // 18: wherry.v1.RememberProjectResponse
+	nil,                                // 19: wherry.v1.CreateUpdatePointRequest.VersionsEntry
+	(*OmittedPath)(nil),                // 20: wherry.v1.OmittedPath
+	(*timestamppb.Timestamp)(nil),      // 21: google.protobuf.Timestamp
+	(*Progress)(nil),                   // 22: wherry.v1.Progress
 }
 var file_wherry_v1_history_proto_depIdxs = []int32{
 	3,  // 0: wherry.v1.ListRestorePointsRequest.subject:type_name -> wherry.v1.HistorySubject
 	6,  // 1: wherry.v1.ListRestorePointsResponse.points:type_name -> wherry.v1.RestorePoint
 	5,  // 2: wherry.v1.ListRestorePointsResponse.unavailable_places:type_name -> wherry.v1.UnavailablePlace
-	15, // 3: wherry.v1.ListRestorePointsResponse.omitted_paths:type_name -> wherry.v1.OmittedPath
-	16, // 4: wherry.v1.RestorePoint.create_time:type_name -> google.protobuf.Timestamp
+	20, // 3: wherry.v1.ListRestorePointsResponse.omitted_paths:type_name -> wherry.v1.OmittedPath
+	21, // 4: wherry.v1.RestorePoint.create_time:type_name -> google.protobuf.Timestamp
 	0,  // 5: wherry.v1.RestorePoint.reason:type_name -> wherry.v1.RestorePointReason
 	7,  // 6: wherry.v1.RestorePoint.copies:type_name -> wherry.v1.DataCopy
-	16, // 7: wherry.v1.RestorePoint.objects_time:type_name -> google.protobuf.Timestamp
+	21, // 7: wherry.v1.RestorePoint.objects_time:type_name -> google.protobuf.Timestamp
 	1,  // 8: wherry.v1.DataCopy.form:type_name -> wherry.v1.DataCopyForm
-	16, // 9: wherry.v1.DataCopy.create_time:type_name -> google.protobuf.Timestamp
-	16, // 10: wherry.v1.DataCopy.expire_time:type_name -> google.protobuf.Timestamp
+	21, // 9: wherry.v1.DataCopy.create_time:type_name -> google.protobuf.Timestamp
+	21, // 10: wherry.v1.DataCopy.expire_time:type_name -> google.protobuf.Timestamp
 	3,  // 11: wherry.v1.RestoreApplicationRequest.subject:type_name -> wherry.v1.HistorySubject
-	16, // 12: wherry.v1.RestoreApplicationRequest.latest_time:type_name -> google.protobuf.Timestamp
+	21, // 12: wherry.v1.RestoreApplicationRequest.latest_time:type_name -> google.protobuf.Timestamp
 	10, // 13: wherry.v1.RestoreApplicationResponse.plan:type_name -> wherry.v1.RestorePlan
-	17, // 14: wherry.v1.RestoreApplicationResponse.progress:type_name -> wherry.v1.Progress
+	22, // 14: wherry.v1.RestoreApplicationResponse.progress:type_name -> wherry.v1.Progress
 	12, // 15: wherry.v1.RestorePlan.claims:type_name -> wherry.v1.ClaimRestore
-	16, // 16: wherry.v1.RestorePlan.objects_time:type_name -> google.protobuf.Timestamp
+	21, // 16: wherry.v1.RestorePlan.objects_time:type_name -> google.protobuf.Timestamp
 	11, // 17: wherry.v1.RestorePlan.directories:type_name -> wherry.v1.DirectoryRestore
 	7,  // 18: wherry.v1.DirectoryRestore.copy:type_name -> wherry.v1.DataCopy
 	7,  // 19: wherry.v1.ClaimRestore.copy:type_name -> wherry.v1.DataCopy
 	3,  // 20: wherry.v1.CancelRestoreRequest.subject:type_name -> wherry.v1.HistorySubject
-	2,  // 21: wherry.v1.History.ListRestorePoints:input_type -> wherry.v1.ListRestorePointsRequest
-	8,  // 22: wherry.v1.History.RestoreApplication:input_type -> wherry.v1.RestoreApplicationRequest
-	13, // 23: wherry.v1.History.CancelRestore:input_type -> wherry.v1.CancelRestoreRequest
-	4,  // 24: wherry.v1.History.ListRestorePoints:output_type -> wherry.v1.ListRestorePointsResponse
-	9,  // 25: wherry.v1.History.RestoreApplication:output_type -> wherry.v1.RestoreApplicationResponse
-	14, // 26: wherry.v1.History.CancelRestore:output_type -> wherry.v1.CancelRestoreResponse
-	24, // [24:27] is the sub-list for method output_type
-	21, // [21:24] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	19, // 21: wherry.v1.CreateUpdatePointRequest.versions:type_name -> wherry.v1.CreateUpdatePointRequest.VersionsEntry
+	2,  // 22: wherry.v1.History.ListRestorePoints:input_type -> wherry.v1.ListRestorePointsRequest
+	8,  // 23: wherry.v1.History.RestoreApplication:input_type -> wherry.v1.RestoreApplicationRequest
+	13, // 24: wherry.v1.History.CancelRestore:input_type -> wherry.v1.CancelRestoreRequest
+	15, // 25: wherry.v1.History.CreateUpdatePoint:input_type -> wherry.v1.CreateUpdatePointRequest
+	17, // 26: wherry.v1.History.RememberProject:input_type -> wherry.v1.RememberProjectRequest
+	4,  // 27: wherry.v1.History.ListRestorePoints:output_type -> wherry.v1.ListRestorePointsResponse
+	9,  // 28: wherry.v1.History.RestoreApplication:output_type -> wherry.v1.RestoreApplicationResponse
+	14, // 29: wherry.v1.History.CancelRestore:output_type -> wherry.v1.CancelRestoreResponse
+	16, // 30: wherry.v1.History.CreateUpdatePoint:output_type -> wherry.v1.CreateUpdatePointResponse
+	18, // 31: wherry.v1.History.RememberProject:output_type -> wherry.v1.RememberProjectResponse
+	27, // [27:32] is the sub-list for method output_type
+	22, // [22:27] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_history_proto_init() }
@@ -1501,7 +1779,7 @@ func file_wherry_v1_history_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_history_proto_rawDesc), len(file_wherry_v1_history_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   13,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,6 +22,8 @@ const (
 	History_ListRestorePoints_FullMethodName  = "/wherry.v1.History/ListRestorePoints"
 	History_RestoreApplication_FullMethodName = "/wherry.v1.History/RestoreApplication"
 	History_CancelRestore_FullMethodName      = "/wherry.v1.History/CancelRestore"
+	History_CreateUpdatePoint_FullMethodName  = "/wherry.v1.History/CreateUpdatePoint"
+	History_RememberProject_FullMethodName    = "/wherry.v1.History/RememberProject"
 )
 
 // HistoryClient is the client API for History service.
@@ -44,6 +46,13 @@ type HistoryClient interface {
 	// CancelRestore ends the unfinished and failed restores of a namespace, a workload or a
 	// claim. Their pods start with the data that the claims have then.
 	CancelRestore(ctx context.Context, in *CancelRestoreRequest, opts ...grpc.CallOption) (*CancelRestoreResponse, error)
+	// CreateUpdatePoint makes the restore point before services of a Compose project get other
+	// images. Call it with validate_only, stop the workloads that it names, and call it again.
+	// Only cluster administrators may call it. If the call fails or ends early, there is no point.
+	CreateUpdatePoint(ctx context.Context, in *CreateUpdatePointRequest, opts ...grpc.CallOption) (*CreateUpdatePointResponse, error)
+	// RememberProject stores the workloads of a Compose project before they are deleted, so
+	// that CreateUpdatePoint knows what has last run on the data. Only cluster administrators may call it.
+	RememberProject(ctx context.Context, in *RememberProjectRequest, opts ...grpc.CallOption) (*RememberProjectResponse, error)
 }
 
 type historyClient struct {
@@ -93,6 +102,26 @@ func (c *historyClient) CancelRestore(ctx context.Context, in *CancelRestoreRequ
 	return out, nil
 }
 
+func (c *historyClient) CreateUpdatePoint(ctx context.Context, in *CreateUpdatePointRequest, opts ...grpc.CallOption) (*CreateUpdatePointResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CreateUpdatePointResponse)
+	err := c.cc.Invoke(ctx, History_CreateUpdatePoint_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *historyClient) RememberProject(ctx context.Context, in *RememberProjectRequest, opts ...grpc.CallOption) (*RememberProjectResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RememberProjectResponse)
+	err := c.cc.Invoke(ctx, History_RememberProject_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // HistoryServer is the server API for History service.
 // All implementations must embed UnimplementedHistoryServer
 // for forward compatibility.
@@ -113,6 +142,13 @@ type HistoryServer interface {
 	// CancelRestore ends the unfinished and failed restores of a namespace, a workload or a
 	// claim. Their pods start with the data that the claims have then.
 	CancelRestore(context.Context, *CancelRestoreRequest) (*CancelRestoreResponse, error)
+	// CreateUpdatePoint makes the restore point before services of a Compose project get other
+	// images. Call it with validate_only, stop the workloads that it names, and call it again.
+	// Only cluster administrators may call it. If the call fails or ends early, there is no point.
+	CreateUpdatePoint(context.Context, *CreateUpdatePointRequest) (*CreateUpdatePointResponse, error)
+	// RememberProject stores the workloads of a Compose project before they are deleted, so
+	// that CreateUpdatePoint knows what has last run on the data. Only cluster administrators may call it.
+	RememberProject(context.Context, *RememberProjectRequest) (*RememberProjectResponse, error)
 	mustEmbedUnimplementedHistoryServer()
 }
 
@@ -131,6 +167,12 @@ func (UnimplementedHistoryServer) RestoreApplication(*RestoreApplicationRequest,
 }
 func (UnimplementedHistoryServer) CancelRestore(context.Context, *CancelRestoreRequest) (*CancelRestoreResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CancelRestore not implemented")
+}
+func (UnimplementedHistoryServer) CreateUpdatePoint(context.Context, *CreateUpdatePointRequest) (*CreateUpdatePointResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CreateUpdatePoint not implemented")
+}
+func (UnimplementedHistoryServer) RememberProject(context.Context, *RememberProjectRequest) (*RememberProjectResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RememberProject not implemented")
 }
 func (UnimplementedHistoryServer) mustEmbedUnimplementedHistoryServer() {}
 func (UnimplementedHistoryServer) testEmbeddedByValue()                 {}
@@ -200,6 +242,42 @@ func _History_CancelRestore_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _History_CreateUpdatePoint_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CreateUpdatePointRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HistoryServer).CreateUpdatePoint(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: History_CreateUpdatePoint_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HistoryServer).CreateUpdatePoint(ctx, req.(*CreateUpdatePointRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _History_RememberProject_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RememberProjectRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HistoryServer).RememberProject(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: History_RememberProject_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HistoryServer).RememberProject(ctx, req.(*RememberProjectRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // History_ServiceDesc is the grpc.ServiceDesc for History service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -214,6 +292,14 @@ var History_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CancelRestore",
 			Handler:    _History_CancelRestore_Handler,
+		},
+		{
+			MethodName: "CreateUpdatePoint",
+			Handler:    _History_CreateUpdatePoint_Handler,
+		},
+		{
+			MethodName: "RememberProject",
+			Handler:    _History_RememberProject_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -11,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/history"
 	"github.com/wherry-project/wherry/internal/cluster/membercmd"
 	"github.com/wherry-project/wherry/internal/cluster/restorer"
+	"github.com/wherry-project/wherry/internal/cluster/updatepoints"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
@@ -54,6 +55,11 @@ func (d *controld) runRestores(ctx context.Context) error {
 		Rewound:    cluster.Rewound,
 	}
 	return r.Controller().Run(ctx, d.raft, d.log)
+}
+
+// expireUpdatePoints removes the outdated records of the restore points before updates, on the leader.
+func (d *controld) expireUpdatePoints(ctx context.Context) error {
+	return updatepoints.Controller(d.raft).Run(ctx, d.raft, d.log)
 }
 
 // backupUser is the user as whom the control plane fences and recovers data.

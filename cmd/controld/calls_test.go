@@ -99,6 +99,10 @@ func publicCalls(b *callsBed) []publicCall {
 		{"History.RestoreApplication", administrators, &wherryv1.RestoreApplicationRequest{Namespace: "other"}},
 		{"History.CancelRestore", administrators, &wherryv1.CancelRestoreRequest{Namespace: "victim"}},
 		{"History.CancelRestore", administrators, &wherryv1.CancelRestoreRequest{Namespace: "other"}},
+		{"History.CreateUpdatePoint", administrators, &wherryv1.CreateUpdatePointRequest{Namespace: "victim"}},
+		{"History.CreateUpdatePoint", administrators, &wherryv1.CreateUpdatePointRequest{Namespace: "other"}},
+		{"History.RememberProject", administrators, &wherryv1.RememberProjectRequest{Namespace: "victim"}},
+		{"History.RememberProject", administrators, &wherryv1.RememberProjectRequest{Namespace: "other"}},
 
 		{"Images.ExportImage", administrators, &wherryv1.ExportImageRequest{Node: "n2", Reference: image}},
 		{"Images.ImportImages", administrators, &wherryv1.ImportImagesRequest{Data: archive}},

@@ -10,6 +10,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
 	"github.com/wherry-project/wherry/internal/cluster/history"
 	"github.com/wherry-project/wherry/internal/cluster/restore"
+	"github.com/wherry-project/wherry/internal/cluster/updatepoints"
 	"github.com/wherry-project/wherry/internal/cluster/upkeep"
 	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/health/alerts"
@@ -30,7 +31,7 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 	backups.Grace = daemon.Grace + restore.DrillStopTimeout
 	messages := daemon.Ready("alerts", d.status.Alerts().Run)
 	messages.Grace = daemon.Grace + alerts.StopTimeout
-	parts = append(parts, messages, backups, daemon.Ready("restores", d.runRestores))
+	parts = append(parts, messages, backups, daemon.Ready("restores", d.runRestores), daemon.Ready("update points", d.expireUpdatePoints))
 	parts = append(parts, d.imageUpdates()...)
 	return append(parts, controllers.All(controllers.Config{
 		Source: d.raft, API: d.api, LastSeen: d.nodes.LastSeen, Nodes: d.nodes, Metrics: d.aggregated,
@@ -49,7 +50,8 @@ func (d *controld) imageUpdates() []daemon.Part {
 	id := controllers.ImageUpdates
 	writer := d.api.As(id.User)
 	recorder := events.New(writer, d.api.Codec().Catalog(), id.EventSource, d.member.Name, d.log)
-	updater := imageupdates.Updater{Checker: d.status.Images, Writer: writer, Events: recorder, Log: d.log}
+	maker := updatepoints.Maker{Store: d.raft, Nodes: d.nodes, API: writer, Lineage: cluster.Lineage}
+	updater := imageupdates.Updater{Checker: d.status.Images, Writer: writer, Points: maker, Events: recorder, Log: d.log}
 	return []daemon.Part{daemon.Ready("events of "+id.EventSource, recorder.Run), daemon.Ready("image updates", updater.Run)}
 }
 

@@ -105,7 +105,7 @@ func TestComposeRestore(t *testing.T) {
 
 	t.Log("a backup under writes, and an update")
 	saved := a.write(nil)
-	t.Log(a.Do("wherry backup now; compose history", omitted, "n1:/var/tmp/album/data", omitted))
+	t.Log(a.Do("wherry backup now; compose history", omitted, "n1:/var/tmp/album/data", "/var/srv/media is not backed up"))
 	afterBackup := a.write(saved)
 	a.Do("sed -i s/first/second/ .env; compose up -d", "app-1  Recreate", "Included in backups")
 	latest := a.write(afterBackup)

@@ -25,7 +25,7 @@ func TestImageUpdates(t *testing.T) {
 	}()
 	b.trust()
 	b.login("default", "login")
-	b.release("team/shop:1.0.0-alpine", "good")
+	firstShop := b.release("team/shop:1.0.0-alpine", "good")
 	first := b.release("public/blog:latest", "good")
 	b.Wherry("apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: shop}\n"+
 		"spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 64Mi}}}", "apply", "-f", "-")
@@ -47,29 +47,30 @@ func TestImageUpdates(t *testing.T) {
 	b.Prints(`(?s)not fully checked: .*without a login.*No newer images`, fixture.InNamespace("other",
 		"wherry create deployment guest --replicas=0 --image="+b.host+"/team/shop:1.0.0-alpine; wherry image outdated 2>&1"))
 	b.Wherry("", "delete", "namespace", "other", "--wait=false")
-	b.Fails(`auto-update\]: Invalid value: "yes": must be "digest"`, "wherry annotate deployment/shop wherry.dev/auto-update=yes")
+	b.Fails(`auto-update\]: Invalid value: "patch": must be "digest"`, "wherry annotate deployment/shop wherry.dev/auto-update=patch")
 	if out := b.Sh(testbed.Client, "wherry status || true"); strings.Contains(out, "Images") {
 		t.Errorf("without the setting, the status is\n%s", out)
 	}
 	b.dailyCheckIsReported()
 
 	b.Wherry("", "annotate", "deployment/blog", "wherry.dev/auto-update=digest")
-	b.Wherry("", "annotate", "deployment/shop", "wherry.dev/auto-update=patch")
-	for _, name := range []string{"the new digest of latest", "1.0.1-alpine"} {
+	b.release("team/shop:1.0.0-alpine", "bad")
+	b.Wherry("", "annotate", "deployment/shop", "wherry.dev/auto-update=digest")
+	for _, name := range []string{"the new digest of latest", "the new digest of 1.0.0-alpine"} {
 		b.Says(testbed.Client, name+" was rolled back, and is not tried again", "wherry", "image", "outdated")
 	}
 	b.runs("blog", "public/blog:latest@"+first, "good", "cat /quality")
-	b.runs("shop", "team/shop:1.0.0-alpine", "orders", "cat /data/rows")
+	b.runs("shop", "team/shop:1.0.0-alpine@"+firstShop, "orders", "cat /data/rows")
 
 	// A new leader takes the next good version, and has not tried the bad versions in between.
 	b.Check(b.Bed.Kill(t.Context(), "c1", ""))
 	b.Start("c1")
 	b.AwaitSession("n1")
-	fixed := b.release("team/shop:1.0.2-alpine", "fixed")
+	fixed := b.release("team/shop:1.0.0-alpine", "fixed")
 	b.Wherry("", "image", "outdated")
-	b.runs("shop", "team/shop:1.0.2-alpine@"+fixed, "fixed orders", "echo $(cat /quality /data/rows)")
-	// A rollback is a revision too. The blog was also pinned.
-	b.Prints(`^blog=4 shop=4$`, `wherry get deployments -o `+
+	b.runs("shop", "team/shop:1.0.0-alpine@"+fixed, "fixed orders", "echo $(cat /quality /data/rows)")
+	// A rollback is a revision too. Both were also pinned.
+	b.Prints(`^blog=4 shop=5$`, `wherry get deployments -o `+
 		`'jsonpath={range .items[*]}{.metadata.name}={.metadata.annotations.deployment\.kubernetes\.io/revision} {end}'`)
 	for _, reason := range []string{"ImagePinned", "ImageUpdated"} {
 		b.Prints(reason+` +deployment/blog`, "wherry get events")

@@ -63,6 +63,8 @@ var actions = []action{
 	{name: "bad-update", run: func(u *call) { u.update(true) }},
 	{name: "undo-with-data", run: undoWithData, applies: rollsBack, needs: "update", ready: hasUpdateSnapshots},
 	{name: "undo", run: undo, applies: rollsBack, needs: "update", ready: hasUpdateSnapshots},
+	{name: "compose-undo", run: func(u *call) { u.undoComposeUpdate(false) }, applies: isProject},
+	{name: "compose-undo-failed", run: func(u *call) { u.undoComposeUpdate(true) }, applies: isProject},
 	{name: "restart", run: restart},
 	{name: "compose-down", run: composeDown, applies: func(_ *cluster, a *app) bool { return a.isCompose() }, harmless: true},
 

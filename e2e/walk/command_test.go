@@ -123,6 +123,9 @@ func (u *call) answer(r result) string {
 	if strings.Contains(r.stderr, "confirm the plan with --yes") {
 		return r.line + " --yes"
 	}
+	if strings.Contains(r.stderr, "a way back by --no-restore-point") && !u.isIdeal() {
+		return r.line + " --no-restore-point"
+	}
 	if offers := captured(offeredCommand, r.stderr); len(offers) > 0 {
 		return u.chooseAmong("answer", offers)
 	}
@@ -192,7 +195,7 @@ func (u *call) do(line string, err error) bool {
 }
 
 var (
-	restoreCommand = regexp.MustCompile(`^wherry( compose -p \S+)?( -n \S+)? restore\b`)
+	restoreCommand = regexp.MustCompile(`^wherry( compose -[pf] \S+)?( -n \S+)? restore\b`)
 	// importCommand matches an import, with its claim and its archive.
 	importCommand = regexp.MustCompile(`volume import (\S+) (\S+)`)
 )

@@ -28,7 +28,8 @@ var (
 	planRow = regexp.MustCompile(`(?m)^  (\S+) +((?:backup|snapshot|volume|its) (former files|\S+)) .* ` +
 		`(none|go to the trash|stay beside it) *$`)
 	// asClaim makes the messages about a directory read like those about a claim.
-	asClaim = strings.NewReplacer("directory "+directoryNode+":", "claim ", directoryNode+":/", "/")
+	asClaim = strings.NewReplacer("directory "+directoryNode+":", "claim ", directoryNode+":/", "/",
+		" service ", " deployment/") // and those of `compose restore` like those of `restore`
 
 	warnsOfMoment = regexp.MustCompile(`Warning: (?:claim (\S+) of \S+ keeps its present data|the point lacks claim (\S+),|` +
 		`the claims are of different moments: (\S+) is \S+ older than (\S+)|\S+ writes to (\S+) on its host, which does not return)`)

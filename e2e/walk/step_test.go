@@ -225,7 +225,9 @@ func (s *step) checkRefusal(r result) {
 	after := s.cluster.look(s.app)
 	former := s.before.transfers()
 	accepted := slices.ContainsFunc(slices.Collect(maps.Keys(after.transfers())), func(id string) bool { return former[id].ID == "" })
-	if accepted || strings.Contains(r.stderr, "the rollback is stuck") {
+	// An update stops the services for its restore point, and may fail after it has begun.
+	updates := strings.Contains(r.stderr, "the update has not come up") || strings.Contains(r.stderr, "nothing was updated")
+	if accepted || updates || strings.Contains(r.stderr, "the rollback is stuck") {
 		return
 	}
 	if was, is := s.before.fingerprint(), after.fingerprint(); !slices.Equal(was, is) {

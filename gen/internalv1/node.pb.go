@@ -1503,11 +1503,10 @@ func (x *ResolveTagResponse) GetFailure() *RegistryFailure {
 
 type FindNewerTagsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A name; its tag is ignored.
-	Repository    string   `protobuf:"bytes,1,opt,name=repository,proto3" json:"repository,omitempty"`
-	DockerConfigs [][]byte `protobuf:"bytes,2,rep,name=docker_configs,json=dockerConfigs,proto3" json:"docker_configs,omitempty"`
-	// The tags in use.
-	Tags          []string `protobuf:"bytes,3,rep,name=tags,proto3" json:"tags,omitempty"`
+	// A name without a tag.
+	Repository    string      `protobuf:"bytes,1,opt,name=repository,proto3" json:"repository,omitempty"`
+	DockerConfigs [][]byte    `protobuf:"bytes,2,rep,name=docker_configs,json=dockerConfigs,proto3" json:"docker_configs,omitempty"`
+	Tags          []*TagInUse `protobuf:"bytes,3,rep,name=tags,proto3" json:"tags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1556,7 +1555,106 @@ func (x *FindNewerTagsRequest) GetDockerConfigs() [][]byte {
 	return nil
 }
 
-func (x *FindNewerTagsRequest) GetTags() []string {
+func (x *FindNewerTagsRequest) GetTags() []*TagInUse {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
+}
+
+type TagInUse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Tag   string                 `protobuf:"bytes,1,opt,name=tag,proto3" json:"tag,omitempty"`
+	// The imageID of a container with the tag. Empty if none runs.
+	Running       string `protobuf:"bytes,2,opt,name=running,proto3" json:"running,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TagInUse) Reset() {
+	*x = TagInUse{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TagInUse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TagInUse) ProtoMessage() {}
+
+func (x *TagInUse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TagInUse.ProtoReflect.Descriptor instead.
+func (*TagInUse) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *TagInUse) GetTag() string {
+	if x != nil {
+		return x.Tag
+	}
+	return ""
+}
+
+func (x *TagInUse) GetRunning() string {
+	if x != nil {
+		return x.Running
+	}
+	return ""
+}
+
+// NewerTags has the newest patch, minor and major version that the node could run,
+// and whose images are not older than the running image.
+type NewerTags struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tags          []string               `protobuf:"bytes,1,rep,name=tags,proto3" json:"tags,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NewerTags) Reset() {
+	*x = NewerTags{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NewerTags) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NewerTags) ProtoMessage() {}
+
+func (x *NewerTags) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NewerTags.ProtoReflect.Descriptor instead.
+func (*NewerTags) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *NewerTags) GetTags() []string {
 	if x != nil {
 		return x.Tags
 	}
@@ -1565,9 +1663,9 @@ func (x *FindNewerTagsRequest) GetTags() []string {
 
 type FindNewerTagsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The newest patch, minor and major version for each tag of the request.
-	Tags []string `protobuf:"bytes,1,rep,name=tags,proto3" json:"tags,omitempty"`
-	// The list was too long, and the node has read only its beginning.
+	// One for each tag of the request.
+	Newer []*NewerTags `protobuf:"bytes,1,rep,name=newer,proto3" json:"newer,omitempty"`
+	// There were too many tags, and the node has not looked at all of them.
 	Truncated     bool             `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
 	Failure       *RegistryFailure `protobuf:"bytes,3,opt,name=failure,proto3" json:"failure,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1576,7 +1674,7 @@ type FindNewerTagsResponse struct {
 
 func (x *FindNewerTagsResponse) Reset() {
 	*x = FindNewerTagsResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[29]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1588,7 +1686,7 @@ func (x *FindNewerTagsResponse) String() string {
 func (*FindNewerTagsResponse) ProtoMessage() {}
 
 func (x *FindNewerTagsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[29]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1601,12 +1699,12 @@ func (x *FindNewerTagsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindNewerTagsResponse.ProtoReflect.Descriptor instead.
 func (*FindNewerTagsResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
-func (x *FindNewerTagsResponse) GetTags() []string {
+func (x *FindNewerTagsResponse) GetNewer() []*NewerTags {
 	if x != nil {
-		return x.Tags
+		return x.Newer
 	}
 	return nil
 }
@@ -1642,7 +1740,7 @@ type RegistryFailure struct {
 
 func (x *RegistryFailure) Reset() {
 	*x = RegistryFailure{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[30]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1654,7 +1752,7 @@ func (x *RegistryFailure) String() string {
 func (*RegistryFailure) ProtoMessage() {}
 
 func (x *RegistryFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[30]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1667,7 +1765,7 @@ func (x *RegistryFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegistryFailure.ProtoReflect.Descriptor instead.
 func (*RegistryFailure) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RegistryFailure) GetMessage() string {
@@ -1717,7 +1815,7 @@ type NodeRemoveImageRequest struct {
 
 func (x *NodeRemoveImageRequest) Reset() {
 	*x = NodeRemoveImageRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[31]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1729,7 +1827,7 @@ func (x *NodeRemoveImageRequest) String() string {
 func (*NodeRemoveImageRequest) ProtoMessage() {}
 
 func (x *NodeRemoveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[31]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1742,7 +1840,7 @@ func (x *NodeRemoveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRemoveImageRequest.ProtoReflect.Descriptor instead.
 func (*NodeRemoveImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *NodeRemoveImageRequest) GetReference() string {
@@ -1769,7 +1867,7 @@ type NodeRemoveImageResponse struct {
 
 func (x *NodeRemoveImageResponse) Reset() {
 	*x = NodeRemoveImageResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[32]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1781,7 +1879,7 @@ func (x *NodeRemoveImageResponse) String() string {
 func (*NodeRemoveImageResponse) ProtoMessage() {}
 
 func (x *NodeRemoveImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[32]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1794,7 +1892,7 @@ func (x *NodeRemoveImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRemoveImageResponse.ProtoReflect.Descriptor instead.
 func (*NodeRemoveImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NodeRemoveImageResponse) GetFound() bool {
@@ -1814,7 +1912,7 @@ type NodePruneImagesRequest struct {
 
 func (x *NodePruneImagesRequest) Reset() {
 	*x = NodePruneImagesRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[33]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1826,7 +1924,7 @@ func (x *NodePruneImagesRequest) String() string {
 func (*NodePruneImagesRequest) ProtoMessage() {}
 
 func (x *NodePruneImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[33]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1839,7 +1937,7 @@ func (x *NodePruneImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePruneImagesRequest.ProtoReflect.Descriptor instead.
 func (*NodePruneImagesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *NodePruneImagesRequest) GetValidateOnly() bool {
@@ -1860,7 +1958,7 @@ type NodePruneImagesResponse struct {
 
 func (x *NodePruneImagesResponse) Reset() {
 	*x = NodePruneImagesResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[34]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1872,7 +1970,7 @@ func (x *NodePruneImagesResponse) String() string {
 func (*NodePruneImagesResponse) ProtoMessage() {}
 
 func (x *NodePruneImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[34]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1885,7 +1983,7 @@ func (x *NodePruneImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePruneImagesResponse.ProtoReflect.Descriptor instead.
 func (*NodePruneImagesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *NodePruneImagesResponse) GetImages() []*wherryv1.NodeImage {
@@ -1914,7 +2012,7 @@ type NodeVerifyImagesRequest struct {
 
 func (x *NodeVerifyImagesRequest) Reset() {
 	*x = NodeVerifyImagesRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[35]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1926,7 +2024,7 @@ func (x *NodeVerifyImagesRequest) String() string {
 func (*NodeVerifyImagesRequest) ProtoMessage() {}
 
 func (x *NodeVerifyImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[35]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1939,7 +2037,7 @@ func (x *NodeVerifyImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeVerifyImagesRequest.ProtoReflect.Descriptor instead.
 func (*NodeVerifyImagesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *NodeVerifyImagesRequest) GetReferences() []string {
@@ -1965,7 +2063,7 @@ type NodeVerifyImagesResponse struct {
 
 func (x *NodeVerifyImagesResponse) Reset() {
 	*x = NodeVerifyImagesResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[36]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1977,7 +2075,7 @@ func (x *NodeVerifyImagesResponse) String() string {
 func (*NodeVerifyImagesResponse) ProtoMessage() {}
 
 func (x *NodeVerifyImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[36]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1990,7 +2088,7 @@ func (x *NodeVerifyImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeVerifyImagesResponse.ProtoReflect.Descriptor instead.
 func (*NodeVerifyImagesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *NodeVerifyImagesResponse) GetImages() []*wherryv1.VerifiedImage {
@@ -2009,7 +2107,7 @@ type NodeExportImageRequest struct {
 
 func (x *NodeExportImageRequest) Reset() {
 	*x = NodeExportImageRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[37]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2021,7 +2119,7 @@ func (x *NodeExportImageRequest) String() string {
 func (*NodeExportImageRequest) ProtoMessage() {}
 
 func (x *NodeExportImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[37]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2034,7 +2132,7 @@ func (x *NodeExportImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeExportImageRequest.ProtoReflect.Descriptor instead.
 func (*NodeExportImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *NodeExportImageRequest) GetReference() string {
@@ -2053,7 +2151,7 @@ type NodeExportImageResponse struct {
 
 func (x *NodeExportImageResponse) Reset() {
 	*x = NodeExportImageResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[38]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2065,7 +2163,7 @@ func (x *NodeExportImageResponse) String() string {
 func (*NodeExportImageResponse) ProtoMessage() {}
 
 func (x *NodeExportImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[38]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2078,7 +2176,7 @@ func (x *NodeExportImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeExportImageResponse.ProtoReflect.Descriptor instead.
 func (*NodeExportImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *NodeExportImageResponse) GetData() []byte {
@@ -2097,7 +2195,7 @@ type HasImageRequest struct {
 
 func (x *HasImageRequest) Reset() {
 	*x = HasImageRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[39]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2109,7 +2207,7 @@ func (x *HasImageRequest) String() string {
 func (*HasImageRequest) ProtoMessage() {}
 
 func (x *HasImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[39]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2122,7 +2220,7 @@ func (x *HasImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasImageRequest.ProtoReflect.Descriptor instead.
 func (*HasImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *HasImageRequest) GetReference() string {
@@ -2144,7 +2242,7 @@ type HasImageResponse struct {
 
 func (x *HasImageResponse) Reset() {
 	*x = HasImageResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[40]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2156,7 +2254,7 @@ func (x *HasImageResponse) String() string {
 func (*HasImageResponse) ProtoMessage() {}
 
 func (x *HasImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[40]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2169,7 +2267,7 @@ func (x *HasImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasImageResponse.ProtoReflect.Descriptor instead.
 func (*HasImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *HasImageResponse) GetId() string {
@@ -2196,7 +2294,7 @@ type ReadBlobRequest struct {
 
 func (x *ReadBlobRequest) Reset() {
 	*x = ReadBlobRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[41]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2208,7 +2306,7 @@ func (x *ReadBlobRequest) String() string {
 func (*ReadBlobRequest) ProtoMessage() {}
 
 func (x *ReadBlobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[41]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2221,7 +2319,7 @@ func (x *ReadBlobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBlobRequest.ProtoReflect.Descriptor instead.
 func (*ReadBlobRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReadBlobRequest) GetImageId() string {
@@ -2247,7 +2345,7 @@ type ReadBlobResponse struct {
 
 func (x *ReadBlobResponse) Reset() {
 	*x = ReadBlobResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[42]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2259,7 +2357,7 @@ func (x *ReadBlobResponse) String() string {
 func (*ReadBlobResponse) ProtoMessage() {}
 
 func (x *ReadBlobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[42]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2272,7 +2370,7 @@ func (x *ReadBlobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBlobResponse.ProtoReflect.Descriptor instead.
 func (*ReadBlobResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ReadBlobResponse) GetData() []byte {
@@ -2291,7 +2389,7 @@ type MissingLayersRequest struct {
 
 func (x *MissingLayersRequest) Reset() {
 	*x = MissingLayersRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[43]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2303,7 +2401,7 @@ func (x *MissingLayersRequest) String() string {
 func (*MissingLayersRequest) ProtoMessage() {}
 
 func (x *MissingLayersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[43]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2316,7 +2414,7 @@ func (x *MissingLayersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingLayersRequest.ProtoReflect.Descriptor instead.
 func (*MissingLayersRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *MissingLayersRequest) GetImages() []*wherryv1.ArchivedImage {
@@ -2336,7 +2434,7 @@ type MissingLayersResponse struct {
 
 func (x *MissingLayersResponse) Reset() {
 	*x = MissingLayersResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[44]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2348,7 +2446,7 @@ func (x *MissingLayersResponse) String() string {
 func (*MissingLayersResponse) ProtoMessage() {}
 
 func (x *MissingLayersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[44]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2361,7 +2459,7 @@ func (x *MissingLayersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingLayersResponse.ProtoReflect.Descriptor instead.
 func (*MissingLayersResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *MissingLayersResponse) GetArchitecture() string {
@@ -2390,7 +2488,7 @@ type StageImageRequest struct {
 
 func (x *StageImageRequest) Reset() {
 	*x = StageImageRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[45]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2402,7 +2500,7 @@ func (x *StageImageRequest) String() string {
 func (*StageImageRequest) ProtoMessage() {}
 
 func (x *StageImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[45]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2415,7 +2513,7 @@ func (x *StageImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageImageRequest.ProtoReflect.Descriptor instead.
 func (*StageImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *StageImageRequest) GetImage() *wherryv1.ArchivedImage {
@@ -2442,7 +2540,7 @@ type StageImageResponse struct {
 
 func (x *StageImageResponse) Reset() {
 	*x = StageImageResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[46]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2454,7 +2552,7 @@ func (x *StageImageResponse) String() string {
 func (*StageImageResponse) ProtoMessage() {}
 
 func (x *StageImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[46]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2467,7 +2565,7 @@ func (x *StageImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageImageResponse.ProtoReflect.Descriptor instead.
 func (*StageImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *StageImageResponse) GetWant() string {
@@ -2490,7 +2588,7 @@ type FetchImportsRequest struct {
 
 func (x *FetchImportsRequest) Reset() {
 	*x = FetchImportsRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[47]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2502,7 +2600,7 @@ func (x *FetchImportsRequest) String() string {
 func (*FetchImportsRequest) ProtoMessage() {}
 
 func (x *FetchImportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[47]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2515,7 +2613,7 @@ func (x *FetchImportsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchImportsRequest.ProtoReflect.Descriptor instead.
 func (*FetchImportsRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *FetchImportsRequest) GetRevision() uint64 {
@@ -2548,7 +2646,7 @@ type FetchImportsResponse struct {
 
 func (x *FetchImportsResponse) Reset() {
 	*x = FetchImportsResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[48]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2560,7 +2658,7 @@ func (x *FetchImportsResponse) String() string {
 func (*FetchImportsResponse) ProtoMessage() {}
 
 func (x *FetchImportsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[48]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2573,7 +2671,7 @@ func (x *FetchImportsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchImportsResponse.ProtoReflect.Descriptor instead.
 func (*FetchImportsResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *FetchImportsResponse) GetImages() []*wherryv1.NodeImage {
@@ -2598,7 +2696,7 @@ type ReadVolumeRequest struct {
 
 func (x *ReadVolumeRequest) Reset() {
 	*x = ReadVolumeRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[49]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2610,7 +2708,7 @@ func (x *ReadVolumeRequest) String() string {
 func (*ReadVolumeRequest) ProtoMessage() {}
 
 func (x *ReadVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[49]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2623,7 +2721,7 @@ func (x *ReadVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ReadVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ReadVolumeRequest) GetName() string {
@@ -2665,7 +2763,7 @@ type ReadVolumeResponse struct {
 
 func (x *ReadVolumeResponse) Reset() {
 	*x = ReadVolumeResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[50]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2677,7 +2775,7 @@ func (x *ReadVolumeResponse) String() string {
 func (*ReadVolumeResponse) ProtoMessage() {}
 
 func (x *ReadVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[50]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2690,7 +2788,7 @@ func (x *ReadVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadVolumeResponse.ProtoReflect.Descriptor instead.
 func (*ReadVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ReadVolumeResponse) GetConsistency() string {
@@ -2719,7 +2817,7 @@ type WriteVolumeRequest struct {
 
 func (x *WriteVolumeRequest) Reset() {
 	*x = WriteVolumeRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[51]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2731,7 +2829,7 @@ func (x *WriteVolumeRequest) String() string {
 func (*WriteVolumeRequest) ProtoMessage() {}
 
 func (x *WriteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[51]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2744,7 +2842,7 @@ func (x *WriteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*WriteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *WriteVolumeRequest) GetVolume() *anypb.Any {
@@ -2776,7 +2874,7 @@ type WriteVolumeResponse struct {
 
 func (x *WriteVolumeResponse) Reset() {
 	*x = WriteVolumeResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[52]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2788,7 +2886,7 @@ func (x *WriteVolumeResponse) String() string {
 func (*WriteVolumeResponse) ProtoMessage() {}
 
 func (x *WriteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[52]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2801,7 +2899,7 @@ func (x *WriteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*WriteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 type DiscardVolumeRequest struct {
@@ -2814,7 +2912,7 @@ type DiscardVolumeRequest struct {
 
 func (x *DiscardVolumeRequest) Reset() {
 	*x = DiscardVolumeRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[53]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2826,7 +2924,7 @@ func (x *DiscardVolumeRequest) String() string {
 func (*DiscardVolumeRequest) ProtoMessage() {}
 
 func (x *DiscardVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[53]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2839,7 +2937,7 @@ func (x *DiscardVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DiscardVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *DiscardVolumeRequest) GetVolume() *anypb.Any {
@@ -2857,7 +2955,7 @@ type DiscardVolumeResponse struct {
 
 func (x *DiscardVolumeResponse) Reset() {
 	*x = DiscardVolumeResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[54]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2869,7 +2967,7 @@ func (x *DiscardVolumeResponse) String() string {
 func (*DiscardVolumeResponse) ProtoMessage() {}
 
 func (x *DiscardVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[54]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2882,7 +2980,7 @@ func (x *DiscardVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DiscardVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 type ListDeletedVolumesRequest struct {
@@ -2893,7 +2991,7 @@ type ListDeletedVolumesRequest struct {
 
 func (x *ListDeletedVolumesRequest) Reset() {
 	*x = ListDeletedVolumesRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[55]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2905,7 +3003,7 @@ func (x *ListDeletedVolumesRequest) String() string {
 func (*ListDeletedVolumesRequest) ProtoMessage() {}
 
 func (x *ListDeletedVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[55]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2918,7 +3016,7 @@ func (x *ListDeletedVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeletedVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListDeletedVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 type ListDeletedVolumesResponse struct {
@@ -2931,7 +3029,7 @@ type ListDeletedVolumesResponse struct {
 
 func (x *ListDeletedVolumesResponse) Reset() {
 	*x = ListDeletedVolumesResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[56]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2943,7 +3041,7 @@ func (x *ListDeletedVolumesResponse) String() string {
 func (*ListDeletedVolumesResponse) ProtoMessage() {}
 
 func (x *ListDeletedVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[56]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2956,7 +3054,7 @@ func (x *ListDeletedVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeletedVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListDeletedVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ListDeletedVolumesResponse) GetVolume() *anypb.Any {
@@ -2975,7 +3073,7 @@ type UndeleteVolumeRequest struct {
 
 func (x *UndeleteVolumeRequest) Reset() {
 	*x = UndeleteVolumeRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[57]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2987,7 +3085,7 @@ func (x *UndeleteVolumeRequest) String() string {
 func (*UndeleteVolumeRequest) ProtoMessage() {}
 
 func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[57]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3000,7 +3098,7 @@ func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*UndeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *UndeleteVolumeRequest) GetName() string {
@@ -3018,7 +3116,7 @@ type UndeleteVolumeResponse struct {
 
 func (x *UndeleteVolumeResponse) Reset() {
 	*x = UndeleteVolumeResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[58]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3030,7 +3128,7 @@ func (x *UndeleteVolumeResponse) String() string {
 func (*UndeleteVolumeResponse) ProtoMessage() {}
 
 func (x *UndeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[58]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3043,7 +3141,7 @@ func (x *UndeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*UndeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 type PurgeVolumeRequest struct {
@@ -3055,7 +3153,7 @@ type PurgeVolumeRequest struct {
 
 func (x *PurgeVolumeRequest) Reset() {
 	*x = PurgeVolumeRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[59]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3067,7 +3165,7 @@ func (x *PurgeVolumeRequest) String() string {
 func (*PurgeVolumeRequest) ProtoMessage() {}
 
 func (x *PurgeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[59]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3080,7 +3178,7 @@ func (x *PurgeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*PurgeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *PurgeVolumeRequest) GetName() string {
@@ -3098,7 +3196,7 @@ type PurgeVolumeResponse struct {
 
 func (x *PurgeVolumeResponse) Reset() {
 	*x = PurgeVolumeResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[60]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3110,7 +3208,7 @@ func (x *PurgeVolumeResponse) String() string {
 func (*PurgeVolumeResponse) ProtoMessage() {}
 
 func (x *PurgeVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[60]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3123,7 +3221,7 @@ func (x *PurgeVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeVolumeResponse.ProtoReflect.Descriptor instead.
 func (*PurgeVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 type MeasureVolumeRequest struct {
@@ -3135,7 +3233,7 @@ type MeasureVolumeRequest struct {
 
 func (x *MeasureVolumeRequest) Reset() {
 	*x = MeasureVolumeRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[61]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3147,7 +3245,7 @@ func (x *MeasureVolumeRequest) String() string {
 func (*MeasureVolumeRequest) ProtoMessage() {}
 
 func (x *MeasureVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[61]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3160,7 +3258,7 @@ func (x *MeasureVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeasureVolumeRequest.ProtoReflect.Descriptor instead.
 func (*MeasureVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *MeasureVolumeRequest) GetName() string {
@@ -3182,7 +3280,7 @@ type MeasureVolumeResponse struct {
 
 func (x *MeasureVolumeResponse) Reset() {
 	*x = MeasureVolumeResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[62]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3194,7 +3292,7 @@ func (x *MeasureVolumeResponse) String() string {
 func (*MeasureVolumeResponse) ProtoMessage() {}
 
 func (x *MeasureVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[62]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3207,7 +3305,7 @@ func (x *MeasureVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeasureVolumeResponse.ProtoReflect.Descriptor instead.
 func (*MeasureVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *MeasureVolumeResponse) GetDataBytes() int64 {
@@ -3238,7 +3336,7 @@ type ImportFilesRequest struct {
 
 func (x *ImportFilesRequest) Reset() {
 	*x = ImportFilesRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[63]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3250,7 +3348,7 @@ func (x *ImportFilesRequest) String() string {
 func (*ImportFilesRequest) ProtoMessage() {}
 
 func (x *ImportFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[63]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3263,7 +3361,7 @@ func (x *ImportFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportFilesRequest.ProtoReflect.Descriptor instead.
 func (*ImportFilesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ImportFilesRequest) GetName() string {
@@ -3302,7 +3400,7 @@ type ImportFilesResponse struct {
 
 func (x *ImportFilesResponse) Reset() {
 	*x = ImportFilesResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[64]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3314,7 +3412,7 @@ func (x *ImportFilesResponse) String() string {
 func (*ImportFilesResponse) ProtoMessage() {}
 
 func (x *ImportFilesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[64]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3327,7 +3425,7 @@ func (x *ImportFilesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportFilesResponse.ProtoReflect.Descriptor instead.
 func (*ImportFilesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 type ExportFilesRequest struct {
@@ -3343,7 +3441,7 @@ type ExportFilesRequest struct {
 
 func (x *ExportFilesRequest) Reset() {
 	*x = ExportFilesRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[65]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3355,7 +3453,7 @@ func (x *ExportFilesRequest) String() string {
 func (*ExportFilesRequest) ProtoMessage() {}
 
 func (x *ExportFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[65]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3368,7 +3466,7 @@ func (x *ExportFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportFilesRequest.ProtoReflect.Descriptor instead.
 func (*ExportFilesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ExportFilesRequest) GetName() string {
@@ -3401,7 +3499,7 @@ type ExportFilesResponse struct {
 
 func (x *ExportFilesResponse) Reset() {
 	*x = ExportFilesResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[66]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3413,7 +3511,7 @@ func (x *ExportFilesResponse) String() string {
 func (*ExportFilesResponse) ProtoMessage() {}
 
 func (x *ExportFilesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[66]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3426,7 +3524,7 @@ func (x *ExportFilesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportFilesResponse.ProtoReflect.Descriptor instead.
 func (*ExportFilesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ExportFilesResponse) GetData() []byte {
@@ -3459,7 +3557,7 @@ type NodeSnapshot struct {
 
 func (x *NodeSnapshot) Reset() {
 	*x = NodeSnapshot{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[67]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3471,7 +3569,7 @@ func (x *NodeSnapshot) String() string {
 func (*NodeSnapshot) ProtoMessage() {}
 
 func (x *NodeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[67]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3484,7 +3582,7 @@ func (x *NodeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSnapshot.ProtoReflect.Descriptor instead.
 func (*NodeSnapshot) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *NodeSnapshot) GetHandle() string {
@@ -3558,7 +3656,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[68]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3570,7 +3668,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[68]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3583,7 +3681,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 // ListCopiesResponse describes one copy.
@@ -3606,7 +3704,7 @@ type ListCopiesResponse struct {
 
 func (x *ListCopiesResponse) Reset() {
 	*x = ListCopiesResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[69]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3618,7 +3716,7 @@ func (x *ListCopiesResponse) String() string {
 func (*ListCopiesResponse) ProtoMessage() {}
 
 func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[69]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3631,7 +3729,7 @@ func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListCopiesResponse) GetForm() string {
@@ -3699,7 +3797,7 @@ type TakeSnapshotRequest struct {
 
 func (x *TakeSnapshotRequest) Reset() {
 	*x = TakeSnapshotRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[70]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3711,7 +3809,7 @@ func (x *TakeSnapshotRequest) String() string {
 func (*TakeSnapshotRequest) ProtoMessage() {}
 
 func (x *TakeSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[70]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3724,7 +3822,7 @@ func (x *TakeSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *TakeSnapshotRequest) GetHandle() string {
@@ -3764,7 +3862,7 @@ type TakeSnapshotResponse struct {
 
 func (x *TakeSnapshotResponse) Reset() {
 	*x = TakeSnapshotResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[71]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3776,7 +3874,7 @@ func (x *TakeSnapshotResponse) String() string {
 func (*TakeSnapshotResponse) ProtoMessage() {}
 
 func (x *TakeSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[71]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3789,7 +3887,7 @@ func (x *TakeSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *TakeSnapshotResponse) GetSnapshot() *NodeSnapshot {
@@ -3808,7 +3906,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[72]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3820,7 +3918,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[72]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3833,7 +3931,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *DeleteSnapshotRequest) GetHandle() string {
@@ -3851,7 +3949,7 @@ type DeleteSnapshotResponse struct {
 
 func (x *DeleteSnapshotResponse) Reset() {
 	*x = DeleteSnapshotResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[73]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3863,7 +3961,7 @@ func (x *DeleteSnapshotResponse) String() string {
 func (*DeleteSnapshotResponse) ProtoMessage() {}
 
 func (x *DeleteSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[73]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3876,7 +3974,7 @@ func (x *DeleteSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 type ListSnapshotsRequest struct {
@@ -3887,7 +3985,7 @@ type ListSnapshotsRequest struct {
 
 func (x *ListSnapshotsRequest) Reset() {
 	*x = ListSnapshotsRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[74]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3899,7 +3997,7 @@ func (x *ListSnapshotsRequest) String() string {
 func (*ListSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[74]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3912,7 +4010,7 @@ func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 type ListSnapshotsResponse struct {
@@ -3924,7 +4022,7 @@ type ListSnapshotsResponse struct {
 
 func (x *ListSnapshotsResponse) Reset() {
 	*x = ListSnapshotsResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[75]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3936,7 +4034,7 @@ func (x *ListSnapshotsResponse) String() string {
 func (*ListSnapshotsResponse) ProtoMessage() {}
 
 func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[75]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3949,7 +4047,7 @@ func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListSnapshotsResponse) GetSnapshot() *NodeSnapshot {
@@ -3973,7 +4071,7 @@ type RevertVolumeRequest struct {
 
 func (x *RevertVolumeRequest) Reset() {
 	*x = RevertVolumeRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[76]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3985,7 +4083,7 @@ func (x *RevertVolumeRequest) String() string {
 func (*RevertVolumeRequest) ProtoMessage() {}
 
 func (x *RevertVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[76]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3998,7 +4096,7 @@ func (x *RevertVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RevertVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RevertVolumeRequest) GetVolume() *anypb.Any {
@@ -4030,7 +4128,7 @@ type RevertVolumeResponse struct {
 
 func (x *RevertVolumeResponse) Reset() {
 	*x = RevertVolumeResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[77]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4042,7 +4140,7 @@ func (x *RevertVolumeResponse) String() string {
 func (*RevertVolumeResponse) ProtoMessage() {}
 
 func (x *RevertVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[77]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4055,7 +4153,7 @@ func (x *RevertVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertVolumeResponse.ProtoReflect.Descriptor instead.
 func (*RevertVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 type RunBackupJobRequest struct {
@@ -4081,7 +4179,7 @@ type RunBackupJobRequest struct {
 
 func (x *RunBackupJobRequest) Reset() {
 	*x = RunBackupJobRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[78]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4093,7 +4191,7 @@ func (x *RunBackupJobRequest) String() string {
 func (*RunBackupJobRequest) ProtoMessage() {}
 
 func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[78]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4106,7 +4204,7 @@ func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobRequest.ProtoReflect.Descriptor instead.
 func (*RunBackupJobRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *RunBackupJobRequest) GetId() string {
@@ -4191,7 +4289,7 @@ type BackupJobVolume struct {
 
 func (x *BackupJobVolume) Reset() {
 	*x = BackupJobVolume{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[79]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4203,7 +4301,7 @@ func (x *BackupJobVolume) String() string {
 func (*BackupJobVolume) ProtoMessage() {}
 
 func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[79]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4216,7 +4314,7 @@ func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobVolume.ProtoReflect.Descriptor instead.
 func (*BackupJobVolume) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *BackupJobVolume) GetVolume() *anypb.Any {
@@ -4285,7 +4383,7 @@ type BackupJobDirectory struct {
 
 func (x *BackupJobDirectory) Reset() {
 	*x = BackupJobDirectory{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[80]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4297,7 +4395,7 @@ func (x *BackupJobDirectory) String() string {
 func (*BackupJobDirectory) ProtoMessage() {}
 
 func (x *BackupJobDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[80]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4310,7 +4408,7 @@ func (x *BackupJobDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobDirectory.ProtoReflect.Descriptor instead.
 func (*BackupJobDirectory) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *BackupJobDirectory) GetNamespace() string {
@@ -4382,7 +4480,7 @@ type InspectDirectoryRequest struct {
 
 func (x *InspectDirectoryRequest) Reset() {
 	*x = InspectDirectoryRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[81]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4394,7 +4492,7 @@ func (x *InspectDirectoryRequest) String() string {
 func (*InspectDirectoryRequest) ProtoMessage() {}
 
 func (x *InspectDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[81]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4407,7 +4505,7 @@ func (x *InspectDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*InspectDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *InspectDirectoryRequest) GetPath() string {
@@ -4446,7 +4544,7 @@ type InspectDirectoryResponse struct {
 
 func (x *InspectDirectoryResponse) Reset() {
 	*x = InspectDirectoryResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[82]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4458,7 +4556,7 @@ func (x *InspectDirectoryResponse) String() string {
 func (*InspectDirectoryResponse) ProtoMessage() {}
 
 func (x *InspectDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[82]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4471,7 +4569,7 @@ func (x *InspectDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*InspectDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{82}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *InspectDirectoryResponse) GetHasData() bool {
@@ -4509,6 +4607,201 @@ func (x *InspectDirectoryResponse) GetArrivedBytes() int64 {
 	return 0
 }
 
+type CopyDirectoryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Path  string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	// The name of the copy, and its signed description.
+	Id    string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Stamp string `protobuf:"bytes,3,opt,name=stamp,proto3" json:"stamp,omitempty"`
+	// Only check that the directory can be copied.
+	ValidateOnly  bool `protobuf:"varint,4,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyDirectoryRequest) Reset() {
+	*x = CopyDirectoryRequest{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[85]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyDirectoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyDirectoryRequest) ProtoMessage() {}
+
+func (x *CopyDirectoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[85]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyDirectoryRequest.ProtoReflect.Descriptor instead.
+func (*CopyDirectoryRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{85}
+}
+
+func (x *CopyDirectoryRequest) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *CopyDirectoryRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *CopyDirectoryRequest) GetStamp() string {
+	if x != nil {
+		return x.Stamp
+	}
+	return ""
+}
+
+func (x *CopyDirectoryRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+type CopyDirectoryResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// With validate_only: why no restore could put a copy in the directory's place.
+	Obstacle      string `protobuf:"bytes,1,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyDirectoryResponse) Reset() {
+	*x = CopyDirectoryResponse{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[86]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyDirectoryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyDirectoryResponse) ProtoMessage() {}
+
+func (x *CopyDirectoryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[86]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyDirectoryResponse.ProtoReflect.Descriptor instead.
+func (*CopyDirectoryResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{86}
+}
+
+func (x *CopyDirectoryResponse) GetObstacle() string {
+	if x != nil {
+		return x.Obstacle
+	}
+	return ""
+}
+
+type ExpireDirectoryCopyRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpireDirectoryCopyRequest) Reset() {
+	*x = ExpireDirectoryCopyRequest{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[87]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpireDirectoryCopyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpireDirectoryCopyRequest) ProtoMessage() {}
+
+func (x *ExpireDirectoryCopyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[87]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpireDirectoryCopyRequest.ProtoReflect.Descriptor instead.
+func (*ExpireDirectoryCopyRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{87}
+}
+
+func (x *ExpireDirectoryCopyRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type ExpireDirectoryCopyResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpireDirectoryCopyResponse) Reset() {
+	*x = ExpireDirectoryCopyResponse{}
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[88]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpireDirectoryCopyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpireDirectoryCopyResponse) ProtoMessage() {}
+
+func (x *ExpireDirectoryCopyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[88]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpireDirectoryCopyResponse.ProtoReflect.Descriptor instead.
+func (*ExpireDirectoryCopyResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{88}
+}
+
 type RunBackupJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One for each volume, or one for a probe.
@@ -4519,7 +4812,7 @@ type RunBackupJobResponse struct {
 
 func (x *RunBackupJobResponse) Reset() {
 	*x = RunBackupJobResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[83]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4531,7 +4824,7 @@ func (x *RunBackupJobResponse) String() string {
 func (*RunBackupJobResponse) ProtoMessage() {}
 
 func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[83]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4544,7 +4837,7 @@ func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobResponse.ProtoReflect.Descriptor instead.
 func (*RunBackupJobResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{83}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RunBackupJobResponse) GetResults() []*BackupJobResult {
@@ -4584,7 +4877,7 @@ type BackupJobResult struct {
 
 func (x *BackupJobResult) Reset() {
 	*x = BackupJobResult{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[84]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4596,7 +4889,7 @@ func (x *BackupJobResult) String() string {
 func (*BackupJobResult) ProtoMessage() {}
 
 func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[84]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4609,7 +4902,7 @@ func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobResult.ProtoReflect.Descriptor instead.
 func (*BackupJobResult) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{84}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *BackupJobResult) GetError() string {
@@ -4715,7 +5008,7 @@ type AccessRepositoryRequest struct {
 
 func (x *AccessRepositoryRequest) Reset() {
 	*x = AccessRepositoryRequest{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[85]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4727,7 +5020,7 @@ func (x *AccessRepositoryRequest) String() string {
 func (*AccessRepositoryRequest) ProtoMessage() {}
 
 func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[85]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4740,7 +5033,7 @@ func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryRequest.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{85}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *AccessRepositoryRequest) GetTarget() string {
@@ -4801,7 +5094,7 @@ type AccessRepositoryResponse struct {
 
 func (x *AccessRepositoryResponse) Reset() {
 	*x = AccessRepositoryResponse{}
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[86]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4813,7 +5106,7 @@ func (x *AccessRepositoryResponse) String() string {
 func (*AccessRepositoryResponse) ProtoMessage() {}
 
 func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_internal_v1_node_proto_msgTypes[86]
+	mi := &file_wherry_internal_v1_node_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4826,7 +5119,7 @@ func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryResponse.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{86}
+	return file_wherry_internal_v1_node_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *AccessRepositoryResponse) GetStatus() int32 {
@@ -4956,15 +5249,20 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x14\n" +
 	"\x05moved\x18\x02 \x01(\bR\x05moved\x12%\n" +
 	"\x0erunning_digest\x18\x03 \x01(\tR\rrunningDigest\x12=\n" +
-	"\afailure\x18\x04 \x01(\v2#.wherry.internal.v1.RegistryFailureR\afailure\"q\n" +
+	"\afailure\x18\x04 \x01(\v2#.wherry.internal.v1.RegistryFailureR\afailure\"\x8f\x01\n" +
 	"\x14FindNewerTagsRequest\x12\x1e\n" +
 	"\n" +
 	"repository\x18\x01 \x01(\tR\n" +
 	"repository\x12%\n" +
-	"\x0edocker_configs\x18\x02 \x03(\fR\rdockerConfigs\x12\x12\n" +
-	"\x04tags\x18\x03 \x03(\tR\x04tags\"\x88\x01\n" +
-	"\x15FindNewerTagsResponse\x12\x12\n" +
-	"\x04tags\x18\x01 \x03(\tR\x04tags\x12\x1c\n" +
+	"\x0edocker_configs\x18\x02 \x03(\fR\rdockerConfigs\x120\n" +
+	"\x04tags\x18\x03 \x03(\v2\x1c.wherry.internal.v1.TagInUseR\x04tags\"6\n" +
+	"\bTagInUse\x12\x10\n" +
+	"\x03tag\x18\x01 \x01(\tR\x03tag\x12\x18\n" +
+	"\arunning\x18\x02 \x01(\tR\arunning\"\x1f\n" +
+	"\tNewerTags\x12\x12\n" +
+	"\x04tags\x18\x01 \x03(\tR\x04tags\"\xa9\x01\n" +
+	"\x15FindNewerTagsResponse\x123\n" +
+	"\x05newer\x18\x01 \x03(\v2\x1d.wherry.internal.v1.NewerTagsR\x05newer\x12\x1c\n" +
 	"\ttruncated\x18\x02 \x01(\bR\ttruncated\x12=\n" +
 	"\afailure\x18\x03 \x01(\v2#.wherry.internal.v1.RegistryFailureR\afailure\"\xb6\x01\n" +
 	"\x0fRegistryFailure\x12\x18\n" +
@@ -5149,7 +5447,17 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"room_bytes\x18\x03 \x01(\x03R\troomBytes\x12\x1a\n" +
 	"\bobstacle\x18\x04 \x01(\tR\bobstacle\x12#\n" +
-	"\rarrived_bytes\x18\x05 \x01(\x03R\farrivedBytes\"U\n" +
+	"\rarrived_bytes\x18\x05 \x01(\x03R\farrivedBytes\"u\n" +
+	"\x14CopyDirectoryRequest\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
+	"\x05stamp\x18\x03 \x01(\tR\x05stamp\x12#\n" +
+	"\rvalidate_only\x18\x04 \x01(\bR\fvalidateOnly\"3\n" +
+	"\x15CopyDirectoryResponse\x12\x1a\n" +
+	"\bobstacle\x18\x01 \x01(\tR\bobstacle\",\n" +
+	"\x1aExpireDirectoryCopyRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\x1d\n" +
+	"\x1bExpireDirectoryCopyResponse\"U\n" +
 	"\x14RunBackupJobResponse\x12=\n" +
 	"\aresults\x18\x01 \x03(\v2#.wherry.internal.v1.BackupJobResultR\aresults\"\xd2\x02\n" +
 	"\x0fBackupJobResult\x12\x14\n" +
@@ -5181,7 +5489,7 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\fcontent_type\x18\x02 \x01(\tR\vcontentType\x12%\n" +
 	"\x0econtent_length\x18\x03 \x01(\tR\rcontentLength\x12#\n" +
 	"\rcontent_range\x18\x04 \x01(\tR\fcontentRange\x12\x12\n" +
-	"\x04data\x18\x05 \x01(\fR\x04data2\x96\x1e\n" +
+	"\x04data\x18\x05 \x01(\fR\x04data2\xf4\x1f\n" +
 	"\x04Node\x12S\n" +
 	"\x04Logs\x12#.wherry.internal.v1.NodeLogsRequest\x1a$.wherry.internal.v1.NodeLogsResponse0\x01\x12l\n" +
 	"\rListEndedPods\x12,.wherry.internal.v1.NodeListEndedPodsRequest\x1a-.wherry.internal.v1.NodeListEndedPodsResponse\x12b\n" +
@@ -5216,7 +5524,9 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\x0eUndeleteVolume\x12).wherry.internal.v1.UndeleteVolumeRequest\x1a*.wherry.internal.v1.UndeleteVolumeResponse\x12^\n" +
 	"\vPurgeVolume\x12&.wherry.internal.v1.PurgeVolumeRequest\x1a'.wherry.internal.v1.PurgeVolumeResponse\x12d\n" +
 	"\rMeasureVolume\x12(.wherry.internal.v1.MeasureVolumeRequest\x1a).wherry.internal.v1.MeasureVolumeResponse\x12m\n" +
-	"\x10InspectDirectory\x12+.wherry.internal.v1.InspectDirectoryRequest\x1a,.wherry.internal.v1.InspectDirectoryResponse\x12`\n" +
+	"\x10InspectDirectory\x12+.wherry.internal.v1.InspectDirectoryRequest\x1a,.wherry.internal.v1.InspectDirectoryResponse\x12d\n" +
+	"\rCopyDirectory\x12(.wherry.internal.v1.CopyDirectoryRequest\x1a).wherry.internal.v1.CopyDirectoryResponse\x12v\n" +
+	"\x13ExpireDirectoryCopy\x12..wherry.internal.v1.ExpireDirectoryCopyRequest\x1a/.wherry.internal.v1.ExpireDirectoryCopyResponse\x12`\n" +
 	"\vImportFiles\x12&.wherry.internal.v1.ImportFilesRequest\x1a'.wherry.internal.v1.ImportFilesResponse(\x01\x12`\n" +
 	"\vExportFiles\x12&.wherry.internal.v1.ExportFilesRequest\x1a'.wherry.internal.v1.ExportFilesResponse0\x01\x12a\n" +
 	"\fTakeSnapshot\x12'.wherry.internal.v1.TakeSnapshotRequest\x1a(.wherry.internal.v1.TakeSnapshotResponse\x12g\n" +
@@ -5242,7 +5552,7 @@ func file_wherry_internal_v1_node_proto_rawDescGZIP() []byte {
 	return file_wherry_internal_v1_node_proto_rawDescData
 }
 
-var file_wherry_internal_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 87)
+var file_wherry_internal_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 93)
 var file_wherry_internal_v1_node_proto_goTypes = []any{
 	(*NodeLogsRequest)(nil),                 // 0: wherry.internal.v1.NodeLogsRequest
 	(*NodeLogsResponse)(nil),                // 1: wherry.internal.v1.NodeLogsResponse
@@ -5273,203 +5583,215 @@ var file_wherry_internal_v1_node_proto_goTypes = []any{
 	(*ResolveTagRequest)(nil),               // 26: wherry.internal.v1.ResolveTagRequest
 	(*ResolveTagResponse)(nil),              // 27: wherry.internal.v1.ResolveTagResponse
 	(*FindNewerTagsRequest)(nil),            // 28: wherry.internal.v1.FindNewerTagsRequest
-	(*FindNewerTagsResponse)(nil),           // 29: wherry.internal.v1.FindNewerTagsResponse
-	(*RegistryFailure)(nil),                 // 30: wherry.internal.v1.RegistryFailure
-	(*NodeRemoveImageRequest)(nil),          // 31: wherry.internal.v1.NodeRemoveImageRequest
-	(*NodeRemoveImageResponse)(nil),         // 32: wherry.internal.v1.NodeRemoveImageResponse
-	(*NodePruneImagesRequest)(nil),          // 33: wherry.internal.v1.NodePruneImagesRequest
-	(*NodePruneImagesResponse)(nil),         // 34: wherry.internal.v1.NodePruneImagesResponse
-	(*NodeVerifyImagesRequest)(nil),         // 35: wherry.internal.v1.NodeVerifyImagesRequest
-	(*NodeVerifyImagesResponse)(nil),        // 36: wherry.internal.v1.NodeVerifyImagesResponse
-	(*NodeExportImageRequest)(nil),          // 37: wherry.internal.v1.NodeExportImageRequest
-	(*NodeExportImageResponse)(nil),         // 38: wherry.internal.v1.NodeExportImageResponse
-	(*HasImageRequest)(nil),                 // 39: wherry.internal.v1.HasImageRequest
-	(*HasImageResponse)(nil),                // 40: wherry.internal.v1.HasImageResponse
-	(*ReadBlobRequest)(nil),                 // 41: wherry.internal.v1.ReadBlobRequest
-	(*ReadBlobResponse)(nil),                // 42: wherry.internal.v1.ReadBlobResponse
-	(*MissingLayersRequest)(nil),            // 43: wherry.internal.v1.MissingLayersRequest
-	(*MissingLayersResponse)(nil),           // 44: wherry.internal.v1.MissingLayersResponse
-	(*StageImageRequest)(nil),               // 45: wherry.internal.v1.StageImageRequest
-	(*StageImageResponse)(nil),              // 46: wherry.internal.v1.StageImageResponse
-	(*FetchImportsRequest)(nil),             // 47: wherry.internal.v1.FetchImportsRequest
-	(*FetchImportsResponse)(nil),            // 48: wherry.internal.v1.FetchImportsResponse
-	(*ReadVolumeRequest)(nil),               // 49: wherry.internal.v1.ReadVolumeRequest
-	(*ReadVolumeResponse)(nil),              // 50: wherry.internal.v1.ReadVolumeResponse
-	(*WriteVolumeRequest)(nil),              // 51: wherry.internal.v1.WriteVolumeRequest
-	(*WriteVolumeResponse)(nil),             // 52: wherry.internal.v1.WriteVolumeResponse
-	(*DiscardVolumeRequest)(nil),            // 53: wherry.internal.v1.DiscardVolumeRequest
-	(*DiscardVolumeResponse)(nil),           // 54: wherry.internal.v1.DiscardVolumeResponse
-	(*ListDeletedVolumesRequest)(nil),       // 55: wherry.internal.v1.ListDeletedVolumesRequest
-	(*ListDeletedVolumesResponse)(nil),      // 56: wherry.internal.v1.ListDeletedVolumesResponse
-	(*UndeleteVolumeRequest)(nil),           // 57: wherry.internal.v1.UndeleteVolumeRequest
-	(*UndeleteVolumeResponse)(nil),          // 58: wherry.internal.v1.UndeleteVolumeResponse
-	(*PurgeVolumeRequest)(nil),              // 59: wherry.internal.v1.PurgeVolumeRequest
-	(*PurgeVolumeResponse)(nil),             // 60: wherry.internal.v1.PurgeVolumeResponse
-	(*MeasureVolumeRequest)(nil),            // 61: wherry.internal.v1.MeasureVolumeRequest
-	(*MeasureVolumeResponse)(nil),           // 62: wherry.internal.v1.MeasureVolumeResponse
-	(*ImportFilesRequest)(nil),              // 63: wherry.internal.v1.ImportFilesRequest
-	(*ImportFilesResponse)(nil),             // 64: wherry.internal.v1.ImportFilesResponse
-	(*ExportFilesRequest)(nil),              // 65: wherry.internal.v1.ExportFilesRequest
-	(*ExportFilesResponse)(nil),             // 66: wherry.internal.v1.ExportFilesResponse
-	(*NodeSnapshot)(nil),                    // 67: wherry.internal.v1.NodeSnapshot
-	(*ListCopiesRequest)(nil),               // 68: wherry.internal.v1.ListCopiesRequest
-	(*ListCopiesResponse)(nil),              // 69: wherry.internal.v1.ListCopiesResponse
-	(*TakeSnapshotRequest)(nil),             // 70: wherry.internal.v1.TakeSnapshotRequest
-	(*TakeSnapshotResponse)(nil),            // 71: wherry.internal.v1.TakeSnapshotResponse
-	(*DeleteSnapshotRequest)(nil),           // 72: wherry.internal.v1.DeleteSnapshotRequest
-	(*DeleteSnapshotResponse)(nil),          // 73: wherry.internal.v1.DeleteSnapshotResponse
-	(*ListSnapshotsRequest)(nil),            // 74: wherry.internal.v1.ListSnapshotsRequest
-	(*ListSnapshotsResponse)(nil),           // 75: wherry.internal.v1.ListSnapshotsResponse
-	(*RevertVolumeRequest)(nil),             // 76: wherry.internal.v1.RevertVolumeRequest
-	(*RevertVolumeResponse)(nil),            // 77: wherry.internal.v1.RevertVolumeResponse
-	(*RunBackupJobRequest)(nil),             // 78: wherry.internal.v1.RunBackupJobRequest
-	(*BackupJobVolume)(nil),                 // 79: wherry.internal.v1.BackupJobVolume
-	(*BackupJobDirectory)(nil),              // 80: wherry.internal.v1.BackupJobDirectory
-	(*InspectDirectoryRequest)(nil),         // 81: wherry.internal.v1.InspectDirectoryRequest
-	(*InspectDirectoryResponse)(nil),        // 82: wherry.internal.v1.InspectDirectoryResponse
-	(*RunBackupJobResponse)(nil),            // 83: wherry.internal.v1.RunBackupJobResponse
-	(*BackupJobResult)(nil),                 // 84: wherry.internal.v1.BackupJobResult
-	(*AccessRepositoryRequest)(nil),         // 85: wherry.internal.v1.AccessRepositoryRequest
-	(*AccessRepositoryResponse)(nil),        // 86: wherry.internal.v1.AccessRepositoryResponse
-	(*wherryv1.LogsRequest)(nil),            // 87: wherry.v1.LogsRequest
-	(*wherryv1.ListEndedPodsRequest)(nil),   // 88: wherry.v1.ListEndedPodsRequest
-	(*wherryv1.EndedPod)(nil),               // 89: wherry.v1.EndedPod
-	(*wherryv1.ExecRequest)(nil),            // 90: wherry.v1.ExecRequest
-	(*wherryv1.ExecResponse)(nil),           // 91: wherry.v1.ExecResponse
-	(*wherryv1.GetUsageRequest)(nil),        // 92: wherry.v1.GetUsageRequest
-	(*wherryv1.GetUsageResponse)(nil),       // 93: wherry.v1.GetUsageResponse
-	(wherryv1.Daemon)(0),                    // 94: wherry.v1.Daemon
-	(*wherryv1.DiagnoseDaemonResponse)(nil), // 95: wherry.v1.DiagnoseDaemonResponse
-	(*wherryv1.NodeImage)(nil),              // 96: wherry.v1.NodeImage
-	(wherryv1.ImagePull)(0),                 // 97: wherry.v1.ImagePull
-	(*wherryv1.ImageDetails)(nil),           // 98: wherry.v1.ImageDetails
-	(*wherryv1.VerifiedImage)(nil),          // 99: wherry.v1.VerifiedImage
-	(*wherryv1.ArchivedImage)(nil),          // 100: wherry.v1.ArchivedImage
-	(*anypb.Any)(nil),                       // 101: google.protobuf.Any
+	(*TagInUse)(nil),                        // 29: wherry.internal.v1.TagInUse
+	(*NewerTags)(nil),                       // 30: wherry.internal.v1.NewerTags
+	(*FindNewerTagsResponse)(nil),           // 31: wherry.internal.v1.FindNewerTagsResponse
+	(*RegistryFailure)(nil),                 // 32: wherry.internal.v1.RegistryFailure
+	(*NodeRemoveImageRequest)(nil),          // 33: wherry.internal.v1.NodeRemoveImageRequest
+	(*NodeRemoveImageResponse)(nil),         // 34: wherry.internal.v1.NodeRemoveImageResponse
+	(*NodePruneImagesRequest)(nil),          // 35: wherry.internal.v1.NodePruneImagesRequest
+	(*NodePruneImagesResponse)(nil),         // 36: wherry.internal.v1.NodePruneImagesResponse
+	(*NodeVerifyImagesRequest)(nil),         // 37: wherry.internal.v1.NodeVerifyImagesRequest
+	(*NodeVerifyImagesResponse)(nil),        // 38: wherry.internal.v1.NodeVerifyImagesResponse
+	(*NodeExportImageRequest)(nil),          // 39: wherry.internal.v1.NodeExportImageRequest
+	(*NodeExportImageResponse)(nil),         // 40: wherry.internal.v1.NodeExportImageResponse
+	(*HasImageRequest)(nil),                 // 41: wherry.internal.v1.HasImageRequest
+	(*HasImageResponse)(nil),                // 42: wherry.internal.v1.HasImageResponse
+	(*ReadBlobRequest)(nil),                 // 43: wherry.internal.v1.ReadBlobRequest
+	(*ReadBlobResponse)(nil),                // 44: wherry.internal.v1.ReadBlobResponse
+	(*MissingLayersRequest)(nil),            // 45: wherry.internal.v1.MissingLayersRequest
+	(*MissingLayersResponse)(nil),           // 46: wherry.internal.v1.MissingLayersResponse
+	(*StageImageRequest)(nil),               // 47: wherry.internal.v1.StageImageRequest
+	(*StageImageResponse)(nil),              // 48: wherry.internal.v1.StageImageResponse
+	(*FetchImportsRequest)(nil),             // 49: wherry.internal.v1.FetchImportsRequest
+	(*FetchImportsResponse)(nil),            // 50: wherry.internal.v1.FetchImportsResponse
+	(*ReadVolumeRequest)(nil),               // 51: wherry.internal.v1.ReadVolumeRequest
+	(*ReadVolumeResponse)(nil),              // 52: wherry.internal.v1.ReadVolumeResponse
+	(*WriteVolumeRequest)(nil),              // 53: wherry.internal.v1.WriteVolumeRequest
+	(*WriteVolumeResponse)(nil),             // 54: wherry.internal.v1.WriteVolumeResponse
+	(*DiscardVolumeRequest)(nil),            // 55: wherry.internal.v1.DiscardVolumeRequest
+	(*DiscardVolumeResponse)(nil),           // 56: wherry.internal.v1.DiscardVolumeResponse
+	(*ListDeletedVolumesRequest)(nil),       // 57: wherry.internal.v1.ListDeletedVolumesRequest
+	(*ListDeletedVolumesResponse)(nil),      // 58: wherry.internal.v1.ListDeletedVolumesResponse
+	(*UndeleteVolumeRequest)(nil),           // 59: wherry.internal.v1.UndeleteVolumeRequest
+	(*UndeleteVolumeResponse)(nil),          // 60: wherry.internal.v1.UndeleteVolumeResponse
+	(*PurgeVolumeRequest)(nil),              // 61: wherry.internal.v1.PurgeVolumeRequest
+	(*PurgeVolumeResponse)(nil),             // 62: wherry.internal.v1.PurgeVolumeResponse
+	(*MeasureVolumeRequest)(nil),            // 63: wherry.internal.v1.MeasureVolumeRequest
+	(*MeasureVolumeResponse)(nil),           // 64: wherry.internal.v1.MeasureVolumeResponse
+	(*ImportFilesRequest)(nil),              // 65: wherry.internal.v1.ImportFilesRequest
+	(*ImportFilesResponse)(nil),             // 66: wherry.internal.v1.ImportFilesResponse
+	(*ExportFilesRequest)(nil),              // 67: wherry.internal.v1.ExportFilesRequest
+	(*ExportFilesResponse)(nil),             // 68: wherry.internal.v1.ExportFilesResponse
+	(*NodeSnapshot)(nil),                    // 69: wherry.internal.v1.NodeSnapshot
+	(*ListCopiesRequest)(nil),               // 70: wherry.internal.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),              // 71: wherry.internal.v1.ListCopiesResponse
+	(*TakeSnapshotRequest)(nil),             // 72: wherry.internal.v1.TakeSnapshotRequest
+	(*TakeSnapshotResponse)(nil),            // 73: wherry.internal.v1.TakeSnapshotResponse
+	(*DeleteSnapshotRequest)(nil),           // 74: wherry.internal.v1.DeleteSnapshotRequest
+	(*DeleteSnapshotResponse)(nil),          // 75: wherry.internal.v1.DeleteSnapshotResponse
+	(*ListSnapshotsRequest)(nil),            // 76: wherry.internal.v1.ListSnapshotsRequest
+	(*ListSnapshotsResponse)(nil),           // 77: wherry.internal.v1.ListSnapshotsResponse
+	(*RevertVolumeRequest)(nil),             // 78: wherry.internal.v1.RevertVolumeRequest
+	(*RevertVolumeResponse)(nil),            // 79: wherry.internal.v1.RevertVolumeResponse
+	(*RunBackupJobRequest)(nil),             // 80: wherry.internal.v1.RunBackupJobRequest
+	(*BackupJobVolume)(nil),                 // 81: wherry.internal.v1.BackupJobVolume
+	(*BackupJobDirectory)(nil),              // 82: wherry.internal.v1.BackupJobDirectory
+	(*InspectDirectoryRequest)(nil),         // 83: wherry.internal.v1.InspectDirectoryRequest
+	(*InspectDirectoryResponse)(nil),        // 84: wherry.internal.v1.InspectDirectoryResponse
+	(*CopyDirectoryRequest)(nil),            // 85: wherry.internal.v1.CopyDirectoryRequest
+	(*CopyDirectoryResponse)(nil),           // 86: wherry.internal.v1.CopyDirectoryResponse
+	(*ExpireDirectoryCopyRequest)(nil),      // 87: wherry.internal.v1.ExpireDirectoryCopyRequest
+	(*ExpireDirectoryCopyResponse)(nil),     // 88: wherry.internal.v1.ExpireDirectoryCopyResponse
+	(*RunBackupJobResponse)(nil),            // 89: wherry.internal.v1.RunBackupJobResponse
+	(*BackupJobResult)(nil),                 // 90: wherry.internal.v1.BackupJobResult
+	(*AccessRepositoryRequest)(nil),         // 91: wherry.internal.v1.AccessRepositoryRequest
+	(*AccessRepositoryResponse)(nil),        // 92: wherry.internal.v1.AccessRepositoryResponse
+	(*wherryv1.LogsRequest)(nil),            // 93: wherry.v1.LogsRequest
+	(*wherryv1.ListEndedPodsRequest)(nil),   // 94: wherry.v1.ListEndedPodsRequest
+	(*wherryv1.EndedPod)(nil),               // 95: wherry.v1.EndedPod
+	(*wherryv1.ExecRequest)(nil),            // 96: wherry.v1.ExecRequest
+	(*wherryv1.ExecResponse)(nil),           // 97: wherry.v1.ExecResponse
+	(*wherryv1.GetUsageRequest)(nil),        // 98: wherry.v1.GetUsageRequest
+	(*wherryv1.GetUsageResponse)(nil),       // 99: wherry.v1.GetUsageResponse
+	(wherryv1.Daemon)(0),                    // 100: wherry.v1.Daemon
+	(*wherryv1.DiagnoseDaemonResponse)(nil), // 101: wherry.v1.DiagnoseDaemonResponse
+	(*wherryv1.NodeImage)(nil),              // 102: wherry.v1.NodeImage
+	(wherryv1.ImagePull)(0),                 // 103: wherry.v1.ImagePull
+	(*wherryv1.ImageDetails)(nil),           // 104: wherry.v1.ImageDetails
+	(*wherryv1.VerifiedImage)(nil),          // 105: wherry.v1.VerifiedImage
+	(*wherryv1.ArchivedImage)(nil),          // 106: wherry.v1.ArchivedImage
+	(*anypb.Any)(nil),                       // 107: google.protobuf.Any
 }
 var file_wherry_internal_v1_node_proto_depIdxs = []int32{
-	87,  // 0: wherry.internal.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
-	88,  // 1: wherry.internal.v1.NodeListEndedPodsRequest.request:type_name -> wherry.v1.ListEndedPodsRequest
-	89,  // 2: wherry.internal.v1.NodeListEndedPodsResponse.pods:type_name -> wherry.v1.EndedPod
-	87,  // 3: wherry.internal.v1.NodeEndedLogsRequest.request:type_name -> wherry.v1.LogsRequest
-	90,  // 4: wherry.internal.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
-	91,  // 5: wherry.internal.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
+	93,  // 0: wherry.internal.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	94,  // 1: wherry.internal.v1.NodeListEndedPodsRequest.request:type_name -> wherry.v1.ListEndedPodsRequest
+	95,  // 2: wherry.internal.v1.NodeListEndedPodsResponse.pods:type_name -> wherry.v1.EndedPod
+	93,  // 3: wherry.internal.v1.NodeEndedLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	96,  // 4: wherry.internal.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
+	97,  // 5: wherry.internal.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
 	9,   // 6: wherry.internal.v1.DialRequest.start:type_name -> wherry.internal.v1.DialStart
 	13,  // 7: wherry.internal.v1.UsageResponse.node:type_name -> wherry.internal.v1.Usage
 	14,  // 8: wherry.internal.v1.UsageResponse.pods:type_name -> wherry.internal.v1.PodUsage
 	15,  // 9: wherry.internal.v1.PodUsage.containers:type_name -> wherry.internal.v1.ContainerUsage
 	13,  // 10: wherry.internal.v1.ContainerUsage.usage:type_name -> wherry.internal.v1.Usage
-	92,  // 11: wherry.internal.v1.HistoryRequest.request:type_name -> wherry.v1.GetUsageRequest
-	93,  // 12: wherry.internal.v1.HistoryResponse.response:type_name -> wherry.v1.GetUsageResponse
-	94,  // 13: wherry.internal.v1.NodeDiagnoseRequest.daemon:type_name -> wherry.v1.Daemon
-	95,  // 14: wherry.internal.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseDaemonResponse
-	96,  // 15: wherry.internal.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
-	96,  // 16: wherry.internal.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
-	97,  // 17: wherry.internal.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
-	98,  // 18: wherry.internal.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
-	30,  // 19: wherry.internal.v1.ResolveTagResponse.failure:type_name -> wherry.internal.v1.RegistryFailure
-	30,  // 20: wherry.internal.v1.FindNewerTagsResponse.failure:type_name -> wherry.internal.v1.RegistryFailure
-	96,  // 21: wherry.internal.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
-	99,  // 22: wherry.internal.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
-	100, // 23: wherry.internal.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
-	100, // 24: wherry.internal.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
-	96,  // 25: wherry.internal.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
-	101, // 26: wherry.internal.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
-	101, // 27: wherry.internal.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
-	101, // 28: wherry.internal.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
-	101, // 29: wherry.internal.v1.TakeSnapshotRequest.volume:type_name -> google.protobuf.Any
-	67,  // 30: wherry.internal.v1.TakeSnapshotResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
-	67,  // 31: wherry.internal.v1.ListSnapshotsResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
-	101, // 32: wherry.internal.v1.RevertVolumeRequest.volume:type_name -> google.protobuf.Any
-	79,  // 33: wherry.internal.v1.RunBackupJobRequest.volumes:type_name -> wherry.internal.v1.BackupJobVolume
-	101, // 34: wherry.internal.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
-	80,  // 35: wherry.internal.v1.BackupJobVolume.directory:type_name -> wherry.internal.v1.BackupJobDirectory
-	84,  // 36: wherry.internal.v1.RunBackupJobResponse.results:type_name -> wherry.internal.v1.BackupJobResult
-	0,   // 37: wherry.internal.v1.Node.Logs:input_type -> wherry.internal.v1.NodeLogsRequest
-	2,   // 38: wherry.internal.v1.Node.ListEndedPods:input_type -> wherry.internal.v1.NodeListEndedPodsRequest
-	4,   // 39: wherry.internal.v1.Node.EndedLogs:input_type -> wherry.internal.v1.NodeEndedLogsRequest
-	6,   // 40: wherry.internal.v1.Node.Exec:input_type -> wherry.internal.v1.NodeExecRequest
-	8,   // 41: wherry.internal.v1.Node.Dial:input_type -> wherry.internal.v1.DialRequest
-	11,  // 42: wherry.internal.v1.Node.Usage:input_type -> wherry.internal.v1.UsageRequest
-	16,  // 43: wherry.internal.v1.Node.History:input_type -> wherry.internal.v1.HistoryRequest
-	18,  // 44: wherry.internal.v1.Node.Diagnose:input_type -> wherry.internal.v1.NodeDiagnoseRequest
-	20,  // 45: wherry.internal.v1.Node.ListImages:input_type -> wherry.internal.v1.NodeListImagesRequest
-	22,  // 46: wherry.internal.v1.Node.PullImage:input_type -> wherry.internal.v1.NodePullImageRequest
-	24,  // 47: wherry.internal.v1.Node.InspectImage:input_type -> wherry.internal.v1.NodeInspectImageRequest
-	26,  // 48: wherry.internal.v1.Node.ResolveTag:input_type -> wherry.internal.v1.ResolveTagRequest
-	28,  // 49: wherry.internal.v1.Node.FindNewerTags:input_type -> wherry.internal.v1.FindNewerTagsRequest
-	31,  // 50: wherry.internal.v1.Node.RemoveImage:input_type -> wherry.internal.v1.NodeRemoveImageRequest
-	33,  // 51: wherry.internal.v1.Node.PruneImages:input_type -> wherry.internal.v1.NodePruneImagesRequest
-	35,  // 52: wherry.internal.v1.Node.VerifyImages:input_type -> wherry.internal.v1.NodeVerifyImagesRequest
-	37,  // 53: wherry.internal.v1.Node.ExportImage:input_type -> wherry.internal.v1.NodeExportImageRequest
-	39,  // 54: wherry.internal.v1.Node.HasImage:input_type -> wherry.internal.v1.HasImageRequest
-	41,  // 55: wherry.internal.v1.Node.ReadBlob:input_type -> wherry.internal.v1.ReadBlobRequest
-	43,  // 56: wherry.internal.v1.Node.MissingLayers:input_type -> wherry.internal.v1.MissingLayersRequest
-	45,  // 57: wherry.internal.v1.Node.StageImage:input_type -> wherry.internal.v1.StageImageRequest
-	47,  // 58: wherry.internal.v1.Node.FetchImports:input_type -> wherry.internal.v1.FetchImportsRequest
-	49,  // 59: wherry.internal.v1.Node.ReadVolume:input_type -> wherry.internal.v1.ReadVolumeRequest
-	51,  // 60: wherry.internal.v1.Node.WriteVolume:input_type -> wherry.internal.v1.WriteVolumeRequest
-	53,  // 61: wherry.internal.v1.Node.DiscardVolume:input_type -> wherry.internal.v1.DiscardVolumeRequest
-	55,  // 62: wherry.internal.v1.Node.ListDeletedVolumes:input_type -> wherry.internal.v1.ListDeletedVolumesRequest
-	57,  // 63: wherry.internal.v1.Node.UndeleteVolume:input_type -> wherry.internal.v1.UndeleteVolumeRequest
-	59,  // 64: wherry.internal.v1.Node.PurgeVolume:input_type -> wherry.internal.v1.PurgeVolumeRequest
-	61,  // 65: wherry.internal.v1.Node.MeasureVolume:input_type -> wherry.internal.v1.MeasureVolumeRequest
-	81,  // 66: wherry.internal.v1.Node.InspectDirectory:input_type -> wherry.internal.v1.InspectDirectoryRequest
-	63,  // 67: wherry.internal.v1.Node.ImportFiles:input_type -> wherry.internal.v1.ImportFilesRequest
-	65,  // 68: wherry.internal.v1.Node.ExportFiles:input_type -> wherry.internal.v1.ExportFilesRequest
-	70,  // 69: wherry.internal.v1.Node.TakeSnapshot:input_type -> wherry.internal.v1.TakeSnapshotRequest
-	72,  // 70: wherry.internal.v1.Node.DeleteSnapshot:input_type -> wherry.internal.v1.DeleteSnapshotRequest
-	74,  // 71: wherry.internal.v1.Node.ListSnapshots:input_type -> wherry.internal.v1.ListSnapshotsRequest
-	68,  // 72: wherry.internal.v1.Node.ListCopies:input_type -> wherry.internal.v1.ListCopiesRequest
-	76,  // 73: wherry.internal.v1.Node.RevertVolume:input_type -> wherry.internal.v1.RevertVolumeRequest
-	78,  // 74: wherry.internal.v1.Node.RunBackupJob:input_type -> wherry.internal.v1.RunBackupJobRequest
-	85,  // 75: wherry.internal.v1.Node.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
-	85,  // 76: wherry.internal.v1.JobRepositories.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
-	1,   // 77: wherry.internal.v1.Node.Logs:output_type -> wherry.internal.v1.NodeLogsResponse
-	3,   // 78: wherry.internal.v1.Node.ListEndedPods:output_type -> wherry.internal.v1.NodeListEndedPodsResponse
-	5,   // 79: wherry.internal.v1.Node.EndedLogs:output_type -> wherry.internal.v1.NodeEndedLogsResponse
-	7,   // 80: wherry.internal.v1.Node.Exec:output_type -> wherry.internal.v1.NodeExecResponse
-	10,  // 81: wherry.internal.v1.Node.Dial:output_type -> wherry.internal.v1.DialResponse
-	12,  // 82: wherry.internal.v1.Node.Usage:output_type -> wherry.internal.v1.UsageResponse
-	17,  // 83: wherry.internal.v1.Node.History:output_type -> wherry.internal.v1.HistoryResponse
-	19,  // 84: wherry.internal.v1.Node.Diagnose:output_type -> wherry.internal.v1.NodeDiagnoseResponse
-	21,  // 85: wherry.internal.v1.Node.ListImages:output_type -> wherry.internal.v1.NodeListImagesResponse
-	23,  // 86: wherry.internal.v1.Node.PullImage:output_type -> wherry.internal.v1.NodePullImageResponse
-	25,  // 87: wherry.internal.v1.Node.InspectImage:output_type -> wherry.internal.v1.NodeInspectImageResponse
-	27,  // 88: wherry.internal.v1.Node.ResolveTag:output_type -> wherry.internal.v1.ResolveTagResponse
-	29,  // 89: wherry.internal.v1.Node.FindNewerTags:output_type -> wherry.internal.v1.FindNewerTagsResponse
-	32,  // 90: wherry.internal.v1.Node.RemoveImage:output_type -> wherry.internal.v1.NodeRemoveImageResponse
-	34,  // 91: wherry.internal.v1.Node.PruneImages:output_type -> wherry.internal.v1.NodePruneImagesResponse
-	36,  // 92: wherry.internal.v1.Node.VerifyImages:output_type -> wherry.internal.v1.NodeVerifyImagesResponse
-	38,  // 93: wherry.internal.v1.Node.ExportImage:output_type -> wherry.internal.v1.NodeExportImageResponse
-	40,  // 94: wherry.internal.v1.Node.HasImage:output_type -> wherry.internal.v1.HasImageResponse
-	42,  // 95: wherry.internal.v1.Node.ReadBlob:output_type -> wherry.internal.v1.ReadBlobResponse
-	44,  // 96: wherry.internal.v1.Node.MissingLayers:output_type -> wherry.internal.v1.MissingLayersResponse
-	46,  // 97: wherry.internal.v1.Node.StageImage:output_type -> wherry.internal.v1.StageImageResponse
-	48,  // 98: wherry.internal.v1.Node.FetchImports:output_type -> wherry.internal.v1.FetchImportsResponse
-	50,  // 99: wherry.internal.v1.Node.ReadVolume:output_type -> wherry.internal.v1.ReadVolumeResponse
-	52,  // 100: wherry.internal.v1.Node.WriteVolume:output_type -> wherry.internal.v1.WriteVolumeResponse
-	54,  // 101: wherry.internal.v1.Node.DiscardVolume:output_type -> wherry.internal.v1.DiscardVolumeResponse
-	56,  // 102: wherry.internal.v1.Node.ListDeletedVolumes:output_type -> wherry.internal.v1.ListDeletedVolumesResponse
-	58,  // 103: wherry.internal.v1.Node.UndeleteVolume:output_type -> wherry.internal.v1.UndeleteVolumeResponse
-	60,  // 104: wherry.internal.v1.Node.PurgeVolume:output_type -> wherry.internal.v1.PurgeVolumeResponse
-	62,  // 105: wherry.internal.v1.Node.MeasureVolume:output_type -> wherry.internal.v1.MeasureVolumeResponse
-	82,  // 106: wherry.internal.v1.Node.InspectDirectory:output_type -> wherry.internal.v1.InspectDirectoryResponse
-	64,  // 107: wherry.internal.v1.Node.ImportFiles:output_type -> wherry.internal.v1.ImportFilesResponse
-	66,  // 108: wherry.internal.v1.Node.ExportFiles:output_type -> wherry.internal.v1.ExportFilesResponse
-	71,  // 109: wherry.internal.v1.Node.TakeSnapshot:output_type -> wherry.internal.v1.TakeSnapshotResponse
-	73,  // 110: wherry.internal.v1.Node.DeleteSnapshot:output_type -> wherry.internal.v1.DeleteSnapshotResponse
-	75,  // 111: wherry.internal.v1.Node.ListSnapshots:output_type -> wherry.internal.v1.ListSnapshotsResponse
-	69,  // 112: wherry.internal.v1.Node.ListCopies:output_type -> wherry.internal.v1.ListCopiesResponse
-	77,  // 113: wherry.internal.v1.Node.RevertVolume:output_type -> wherry.internal.v1.RevertVolumeResponse
-	83,  // 114: wherry.internal.v1.Node.RunBackupJob:output_type -> wherry.internal.v1.RunBackupJobResponse
-	86,  // 115: wherry.internal.v1.Node.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
-	86,  // 116: wherry.internal.v1.JobRepositories.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
-	77,  // [77:117] is the sub-list for method output_type
-	37,  // [37:77] is the sub-list for method input_type
-	37,  // [37:37] is the sub-list for extension type_name
-	37,  // [37:37] is the sub-list for extension extendee
-	0,   // [0:37] is the sub-list for field type_name
+	98,  // 11: wherry.internal.v1.HistoryRequest.request:type_name -> wherry.v1.GetUsageRequest
+	99,  // 12: wherry.internal.v1.HistoryResponse.response:type_name -> wherry.v1.GetUsageResponse
+	100, // 13: wherry.internal.v1.NodeDiagnoseRequest.daemon:type_name -> wherry.v1.Daemon
+	101, // 14: wherry.internal.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseDaemonResponse
+	102, // 15: wherry.internal.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
+	102, // 16: wherry.internal.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
+	103, // 17: wherry.internal.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
+	104, // 18: wherry.internal.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
+	32,  // 19: wherry.internal.v1.ResolveTagResponse.failure:type_name -> wherry.internal.v1.RegistryFailure
+	29,  // 20: wherry.internal.v1.FindNewerTagsRequest.tags:type_name -> wherry.internal.v1.TagInUse
+	30,  // 21: wherry.internal.v1.FindNewerTagsResponse.newer:type_name -> wherry.internal.v1.NewerTags
+	32,  // 22: wherry.internal.v1.FindNewerTagsResponse.failure:type_name -> wherry.internal.v1.RegistryFailure
+	102, // 23: wherry.internal.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
+	105, // 24: wherry.internal.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
+	106, // 25: wherry.internal.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
+	106, // 26: wherry.internal.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
+	102, // 27: wherry.internal.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
+	107, // 28: wherry.internal.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
+	107, // 29: wherry.internal.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
+	107, // 30: wherry.internal.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
+	107, // 31: wherry.internal.v1.TakeSnapshotRequest.volume:type_name -> google.protobuf.Any
+	69,  // 32: wherry.internal.v1.TakeSnapshotResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
+	69,  // 33: wherry.internal.v1.ListSnapshotsResponse.snapshot:type_name -> wherry.internal.v1.NodeSnapshot
+	107, // 34: wherry.internal.v1.RevertVolumeRequest.volume:type_name -> google.protobuf.Any
+	81,  // 35: wherry.internal.v1.RunBackupJobRequest.volumes:type_name -> wherry.internal.v1.BackupJobVolume
+	107, // 36: wherry.internal.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
+	82,  // 37: wherry.internal.v1.BackupJobVolume.directory:type_name -> wherry.internal.v1.BackupJobDirectory
+	90,  // 38: wherry.internal.v1.RunBackupJobResponse.results:type_name -> wherry.internal.v1.BackupJobResult
+	0,   // 39: wherry.internal.v1.Node.Logs:input_type -> wherry.internal.v1.NodeLogsRequest
+	2,   // 40: wherry.internal.v1.Node.ListEndedPods:input_type -> wherry.internal.v1.NodeListEndedPodsRequest
+	4,   // 41: wherry.internal.v1.Node.EndedLogs:input_type -> wherry.internal.v1.NodeEndedLogsRequest
+	6,   // 42: wherry.internal.v1.Node.Exec:input_type -> wherry.internal.v1.NodeExecRequest
+	8,   // 43: wherry.internal.v1.Node.Dial:input_type -> wherry.internal.v1.DialRequest
+	11,  // 44: wherry.internal.v1.Node.Usage:input_type -> wherry.internal.v1.UsageRequest
+	16,  // 45: wherry.internal.v1.Node.History:input_type -> wherry.internal.v1.HistoryRequest
+	18,  // 46: wherry.internal.v1.Node.Diagnose:input_type -> wherry.internal.v1.NodeDiagnoseRequest
+	20,  // 47: wherry.internal.v1.Node.ListImages:input_type -> wherry.internal.v1.NodeListImagesRequest
+	22,  // 48: wherry.internal.v1.Node.PullImage:input_type -> wherry.internal.v1.NodePullImageRequest
+	24,  // 49: wherry.internal.v1.Node.InspectImage:input_type -> wherry.internal.v1.NodeInspectImageRequest
+	26,  // 50: wherry.internal.v1.Node.ResolveTag:input_type -> wherry.internal.v1.ResolveTagRequest
+	28,  // 51: wherry.internal.v1.Node.FindNewerTags:input_type -> wherry.internal.v1.FindNewerTagsRequest
+	33,  // 52: wherry.internal.v1.Node.RemoveImage:input_type -> wherry.internal.v1.NodeRemoveImageRequest
+	35,  // 53: wherry.internal.v1.Node.PruneImages:input_type -> wherry.internal.v1.NodePruneImagesRequest
+	37,  // 54: wherry.internal.v1.Node.VerifyImages:input_type -> wherry.internal.v1.NodeVerifyImagesRequest
+	39,  // 55: wherry.internal.v1.Node.ExportImage:input_type -> wherry.internal.v1.NodeExportImageRequest
+	41,  // 56: wherry.internal.v1.Node.HasImage:input_type -> wherry.internal.v1.HasImageRequest
+	43,  // 57: wherry.internal.v1.Node.ReadBlob:input_type -> wherry.internal.v1.ReadBlobRequest
+	45,  // 58: wherry.internal.v1.Node.MissingLayers:input_type -> wherry.internal.v1.MissingLayersRequest
+	47,  // 59: wherry.internal.v1.Node.StageImage:input_type -> wherry.internal.v1.StageImageRequest
+	49,  // 60: wherry.internal.v1.Node.FetchImports:input_type -> wherry.internal.v1.FetchImportsRequest
+	51,  // 61: wherry.internal.v1.Node.ReadVolume:input_type -> wherry.internal.v1.ReadVolumeRequest
+	53,  // 62: wherry.internal.v1.Node.WriteVolume:input_type -> wherry.internal.v1.WriteVolumeRequest
+	55,  // 63: wherry.internal.v1.Node.DiscardVolume:input_type -> wherry.internal.v1.DiscardVolumeRequest
+	57,  // 64: wherry.internal.v1.Node.ListDeletedVolumes:input_type -> wherry.internal.v1.ListDeletedVolumesRequest
+	59,  // 65: wherry.internal.v1.Node.UndeleteVolume:input_type -> wherry.internal.v1.UndeleteVolumeRequest
+	61,  // 66: wherry.internal.v1.Node.PurgeVolume:input_type -> wherry.internal.v1.PurgeVolumeRequest
+	63,  // 67: wherry.internal.v1.Node.MeasureVolume:input_type -> wherry.internal.v1.MeasureVolumeRequest
+	83,  // 68: wherry.internal.v1.Node.InspectDirectory:input_type -> wherry.internal.v1.InspectDirectoryRequest
+	85,  // 69: wherry.internal.v1.Node.CopyDirectory:input_type -> wherry.internal.v1.CopyDirectoryRequest
+	87,  // 70: wherry.internal.v1.Node.ExpireDirectoryCopy:input_type -> wherry.internal.v1.ExpireDirectoryCopyRequest
+	65,  // 71: wherry.internal.v1.Node.ImportFiles:input_type -> wherry.internal.v1.ImportFilesRequest
+	67,  // 72: wherry.internal.v1.Node.ExportFiles:input_type -> wherry.internal.v1.ExportFilesRequest
+	72,  // 73: wherry.internal.v1.Node.TakeSnapshot:input_type -> wherry.internal.v1.TakeSnapshotRequest
+	74,  // 74: wherry.internal.v1.Node.DeleteSnapshot:input_type -> wherry.internal.v1.DeleteSnapshotRequest
+	76,  // 75: wherry.internal.v1.Node.ListSnapshots:input_type -> wherry.internal.v1.ListSnapshotsRequest
+	70,  // 76: wherry.internal.v1.Node.ListCopies:input_type -> wherry.internal.v1.ListCopiesRequest
+	78,  // 77: wherry.internal.v1.Node.RevertVolume:input_type -> wherry.internal.v1.RevertVolumeRequest
+	80,  // 78: wherry.internal.v1.Node.RunBackupJob:input_type -> wherry.internal.v1.RunBackupJobRequest
+	91,  // 79: wherry.internal.v1.Node.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
+	91,  // 80: wherry.internal.v1.JobRepositories.AccessRepository:input_type -> wherry.internal.v1.AccessRepositoryRequest
+	1,   // 81: wherry.internal.v1.Node.Logs:output_type -> wherry.internal.v1.NodeLogsResponse
+	3,   // 82: wherry.internal.v1.Node.ListEndedPods:output_type -> wherry.internal.v1.NodeListEndedPodsResponse
+	5,   // 83: wherry.internal.v1.Node.EndedLogs:output_type -> wherry.internal.v1.NodeEndedLogsResponse
+	7,   // 84: wherry.internal.v1.Node.Exec:output_type -> wherry.internal.v1.NodeExecResponse
+	10,  // 85: wherry.internal.v1.Node.Dial:output_type -> wherry.internal.v1.DialResponse
+	12,  // 86: wherry.internal.v1.Node.Usage:output_type -> wherry.internal.v1.UsageResponse
+	17,  // 87: wherry.internal.v1.Node.History:output_type -> wherry.internal.v1.HistoryResponse
+	19,  // 88: wherry.internal.v1.Node.Diagnose:output_type -> wherry.internal.v1.NodeDiagnoseResponse
+	21,  // 89: wherry.internal.v1.Node.ListImages:output_type -> wherry.internal.v1.NodeListImagesResponse
+	23,  // 90: wherry.internal.v1.Node.PullImage:output_type -> wherry.internal.v1.NodePullImageResponse
+	25,  // 91: wherry.internal.v1.Node.InspectImage:output_type -> wherry.internal.v1.NodeInspectImageResponse
+	27,  // 92: wherry.internal.v1.Node.ResolveTag:output_type -> wherry.internal.v1.ResolveTagResponse
+	31,  // 93: wherry.internal.v1.Node.FindNewerTags:output_type -> wherry.internal.v1.FindNewerTagsResponse
+	34,  // 94: wherry.internal.v1.Node.RemoveImage:output_type -> wherry.internal.v1.NodeRemoveImageResponse
+	36,  // 95: wherry.internal.v1.Node.PruneImages:output_type -> wherry.internal.v1.NodePruneImagesResponse
+	38,  // 96: wherry.internal.v1.Node.VerifyImages:output_type -> wherry.internal.v1.NodeVerifyImagesResponse
+	40,  // 97: wherry.internal.v1.Node.ExportImage:output_type -> wherry.internal.v1.NodeExportImageResponse
+	42,  // 98: wherry.internal.v1.Node.HasImage:output_type -> wherry.internal.v1.HasImageResponse
+	44,  // 99: wherry.internal.v1.Node.ReadBlob:output_type -> wherry.internal.v1.ReadBlobResponse
+	46,  // 100: wherry.internal.v1.Node.MissingLayers:output_type -> wherry.internal.v1.MissingLayersResponse
+	48,  // 101: wherry.internal.v1.Node.StageImage:output_type -> wherry.internal.v1.StageImageResponse
+	50,  // 102: wherry.internal.v1.Node.FetchImports:output_type -> wherry.internal.v1.FetchImportsResponse
+	52,  // 103: wherry.internal.v1.Node.ReadVolume:output_type -> wherry.internal.v1.ReadVolumeResponse
+	54,  // 104: wherry.internal.v1.Node.WriteVolume:output_type -> wherry.internal.v1.WriteVolumeResponse
+	56,  // 105: wherry.internal.v1.Node.DiscardVolume:output_type -> wherry.internal.v1.DiscardVolumeResponse
+	58,  // 106: wherry.internal.v1.Node.ListDeletedVolumes:output_type -> wherry.internal.v1.ListDeletedVolumesResponse
+	60,  // 107: wherry.internal.v1.Node.UndeleteVolume:output_type -> wherry.internal.v1.UndeleteVolumeResponse
+	62,  // 108: wherry.internal.v1.Node.PurgeVolume:output_type -> wherry.internal.v1.PurgeVolumeResponse
+	64,  // 109: wherry.internal.v1.Node.MeasureVolume:output_type -> wherry.internal.v1.MeasureVolumeResponse
+	84,  // 110: wherry.internal.v1.Node.InspectDirectory:output_type -> wherry.internal.v1.InspectDirectoryResponse
+	86,  // 111: wherry.internal.v1.Node.CopyDirectory:output_type -> wherry.internal.v1.CopyDirectoryResponse
+	88,  // 112: wherry.internal.v1.Node.ExpireDirectoryCopy:output_type -> wherry.internal.v1.ExpireDirectoryCopyResponse
+	66,  // 113: wherry.internal.v1.Node.ImportFiles:output_type -> wherry.internal.v1.ImportFilesResponse
+	68,  // 114: wherry.internal.v1.Node.ExportFiles:output_type -> wherry.internal.v1.ExportFilesResponse
+	73,  // 115: wherry.internal.v1.Node.TakeSnapshot:output_type -> wherry.internal.v1.TakeSnapshotResponse
+	75,  // 116: wherry.internal.v1.Node.DeleteSnapshot:output_type -> wherry.internal.v1.DeleteSnapshotResponse
+	77,  // 117: wherry.internal.v1.Node.ListSnapshots:output_type -> wherry.internal.v1.ListSnapshotsResponse
+	71,  // 118: wherry.internal.v1.Node.ListCopies:output_type -> wherry.internal.v1.ListCopiesResponse
+	79,  // 119: wherry.internal.v1.Node.RevertVolume:output_type -> wherry.internal.v1.RevertVolumeResponse
+	89,  // 120: wherry.internal.v1.Node.RunBackupJob:output_type -> wherry.internal.v1.RunBackupJobResponse
+	92,  // 121: wherry.internal.v1.Node.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
+	92,  // 122: wherry.internal.v1.JobRepositories.AccessRepository:output_type -> wherry.internal.v1.AccessRepositoryResponse
+	81,  // [81:123] is the sub-list for method output_type
+	39,  // [39:81] is the sub-list for method input_type
+	39,  // [39:39] is the sub-list for extension type_name
+	39,  // [39:39] is the sub-list for extension extendee
+	0,   // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_wherry_internal_v1_node_proto_init() }
@@ -5483,7 +5805,7 @@ func file_wherry_internal_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_internal_v1_node_proto_rawDesc), len(file_wherry_internal_v1_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   87,
+			NumMessages:   93,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -19,45 +19,47 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Node_Logs_FullMethodName               = "/wherry.internal.v1.Node/Logs"
-	Node_ListEndedPods_FullMethodName      = "/wherry.internal.v1.Node/ListEndedPods"
-	Node_EndedLogs_FullMethodName          = "/wherry.internal.v1.Node/EndedLogs"
-	Node_Exec_FullMethodName               = "/wherry.internal.v1.Node/Exec"
-	Node_Dial_FullMethodName               = "/wherry.internal.v1.Node/Dial"
-	Node_Usage_FullMethodName              = "/wherry.internal.v1.Node/Usage"
-	Node_History_FullMethodName            = "/wherry.internal.v1.Node/History"
-	Node_Diagnose_FullMethodName           = "/wherry.internal.v1.Node/Diagnose"
-	Node_ListImages_FullMethodName         = "/wherry.internal.v1.Node/ListImages"
-	Node_PullImage_FullMethodName          = "/wherry.internal.v1.Node/PullImage"
-	Node_InspectImage_FullMethodName       = "/wherry.internal.v1.Node/InspectImage"
-	Node_ResolveTag_FullMethodName         = "/wherry.internal.v1.Node/ResolveTag"
-	Node_FindNewerTags_FullMethodName      = "/wherry.internal.v1.Node/FindNewerTags"
-	Node_RemoveImage_FullMethodName        = "/wherry.internal.v1.Node/RemoveImage"
-	Node_PruneImages_FullMethodName        = "/wherry.internal.v1.Node/PruneImages"
-	Node_VerifyImages_FullMethodName       = "/wherry.internal.v1.Node/VerifyImages"
-	Node_ExportImage_FullMethodName        = "/wherry.internal.v1.Node/ExportImage"
-	Node_HasImage_FullMethodName           = "/wherry.internal.v1.Node/HasImage"
-	Node_ReadBlob_FullMethodName           = "/wherry.internal.v1.Node/ReadBlob"
-	Node_MissingLayers_FullMethodName      = "/wherry.internal.v1.Node/MissingLayers"
-	Node_StageImage_FullMethodName         = "/wherry.internal.v1.Node/StageImage"
-	Node_FetchImports_FullMethodName       = "/wherry.internal.v1.Node/FetchImports"
-	Node_ReadVolume_FullMethodName         = "/wherry.internal.v1.Node/ReadVolume"
-	Node_WriteVolume_FullMethodName        = "/wherry.internal.v1.Node/WriteVolume"
-	Node_DiscardVolume_FullMethodName      = "/wherry.internal.v1.Node/DiscardVolume"
-	Node_ListDeletedVolumes_FullMethodName = "/wherry.internal.v1.Node/ListDeletedVolumes"
-	Node_UndeleteVolume_FullMethodName     = "/wherry.internal.v1.Node/UndeleteVolume"
-	Node_PurgeVolume_FullMethodName        = "/wherry.internal.v1.Node/PurgeVolume"
-	Node_MeasureVolume_FullMethodName      = "/wherry.internal.v1.Node/MeasureVolume"
-	Node_InspectDirectory_FullMethodName   = "/wherry.internal.v1.Node/InspectDirectory"
-	Node_ImportFiles_FullMethodName        = "/wherry.internal.v1.Node/ImportFiles"
-	Node_ExportFiles_FullMethodName        = "/wherry.internal.v1.Node/ExportFiles"
-	Node_TakeSnapshot_FullMethodName       = "/wherry.internal.v1.Node/TakeSnapshot"
-	Node_DeleteSnapshot_FullMethodName     = "/wherry.internal.v1.Node/DeleteSnapshot"
-	Node_ListSnapshots_FullMethodName      = "/wherry.internal.v1.Node/ListSnapshots"
-	Node_ListCopies_FullMethodName         = "/wherry.internal.v1.Node/ListCopies"
-	Node_RevertVolume_FullMethodName       = "/wherry.internal.v1.Node/RevertVolume"
-	Node_RunBackupJob_FullMethodName       = "/wherry.internal.v1.Node/RunBackupJob"
-	Node_AccessRepository_FullMethodName   = "/wherry.internal.v1.Node/AccessRepository"
+	Node_Logs_FullMethodName                = "/wherry.internal.v1.Node/Logs"
+	Node_ListEndedPods_FullMethodName       = "/wherry.internal.v1.Node/ListEndedPods"
+	Node_EndedLogs_FullMethodName           = "/wherry.internal.v1.Node/EndedLogs"
+	Node_Exec_FullMethodName                = "/wherry.internal.v1.Node/Exec"
+	Node_Dial_FullMethodName                = "/wherry.internal.v1.Node/Dial"
+	Node_Usage_FullMethodName               = "/wherry.internal.v1.Node/Usage"
+	Node_History_FullMethodName             = "/wherry.internal.v1.Node/History"
+	Node_Diagnose_FullMethodName            = "/wherry.internal.v1.Node/Diagnose"
+	Node_ListImages_FullMethodName          = "/wherry.internal.v1.Node/ListImages"
+	Node_PullImage_FullMethodName           = "/wherry.internal.v1.Node/PullImage"
+	Node_InspectImage_FullMethodName        = "/wherry.internal.v1.Node/InspectImage"
+	Node_ResolveTag_FullMethodName          = "/wherry.internal.v1.Node/ResolveTag"
+	Node_FindNewerTags_FullMethodName       = "/wherry.internal.v1.Node/FindNewerTags"
+	Node_RemoveImage_FullMethodName         = "/wherry.internal.v1.Node/RemoveImage"
+	Node_PruneImages_FullMethodName         = "/wherry.internal.v1.Node/PruneImages"
+	Node_VerifyImages_FullMethodName        = "/wherry.internal.v1.Node/VerifyImages"
+	Node_ExportImage_FullMethodName         = "/wherry.internal.v1.Node/ExportImage"
+	Node_HasImage_FullMethodName            = "/wherry.internal.v1.Node/HasImage"
+	Node_ReadBlob_FullMethodName            = "/wherry.internal.v1.Node/ReadBlob"
+	Node_MissingLayers_FullMethodName       = "/wherry.internal.v1.Node/MissingLayers"
+	Node_StageImage_FullMethodName          = "/wherry.internal.v1.Node/StageImage"
+	Node_FetchImports_FullMethodName        = "/wherry.internal.v1.Node/FetchImports"
+	Node_ReadVolume_FullMethodName          = "/wherry.internal.v1.Node/ReadVolume"
+	Node_WriteVolume_FullMethodName         = "/wherry.internal.v1.Node/WriteVolume"
+	Node_DiscardVolume_FullMethodName       = "/wherry.internal.v1.Node/DiscardVolume"
+	Node_ListDeletedVolumes_FullMethodName  = "/wherry.internal.v1.Node/ListDeletedVolumes"
+	Node_UndeleteVolume_FullMethodName      = "/wherry.internal.v1.Node/UndeleteVolume"
+	Node_PurgeVolume_FullMethodName         = "/wherry.internal.v1.Node/PurgeVolume"
+	Node_MeasureVolume_FullMethodName       = "/wherry.internal.v1.Node/MeasureVolume"
+	Node_InspectDirectory_FullMethodName    = "/wherry.internal.v1.Node/InspectDirectory"
+	Node_CopyDirectory_FullMethodName       = "/wherry.internal.v1.Node/CopyDirectory"
+	Node_ExpireDirectoryCopy_FullMethodName = "/wherry.internal.v1.Node/ExpireDirectoryCopy"
+	Node_ImportFiles_FullMethodName         = "/wherry.internal.v1.Node/ImportFiles"
+	Node_ExportFiles_FullMethodName         = "/wherry.internal.v1.Node/ExportFiles"
+	Node_TakeSnapshot_FullMethodName        = "/wherry.internal.v1.Node/TakeSnapshot"
+	Node_DeleteSnapshot_FullMethodName      = "/wherry.internal.v1.Node/DeleteSnapshot"
+	Node_ListSnapshots_FullMethodName       = "/wherry.internal.v1.Node/ListSnapshots"
+	Node_ListCopies_FullMethodName          = "/wherry.internal.v1.Node/ListCopies"
+	Node_RevertVolume_FullMethodName        = "/wherry.internal.v1.Node/RevertVolume"
+	Node_RunBackupJob_FullMethodName        = "/wherry.internal.v1.Node/RunBackupJob"
+	Node_AccessRepository_FullMethodName    = "/wherry.internal.v1.Node/AccessRepository"
 )
 
 // NodeClient is the client API for Node service.
@@ -128,6 +130,10 @@ type NodeClient interface {
 	MeasureVolume(ctx context.Context, in *MeasureVolumeRequest, opts ...grpc.CallOption) (*MeasureVolumeResponse, error)
 	// InspectDirectory says whether a restore could replace a directory of the node.
 	InspectDirectory(ctx context.Context, in *InspectDirectoryRequest, opts ...grpc.CallOption) (*InspectDirectoryResponse, error)
+	// CopyDirectory keeps a copy of a directory beside it, for a restore point.
+	CopyDirectory(ctx context.Context, in *CopyDirectoryRequest, opts ...grpc.CallOption) (*CopyDirectoryResponse, error)
+	// ExpireDirectoryCopy lets such a copy expire now.
+	ExpireDirectoryCopy(ctx context.Context, in *ExpireDirectoryCopyRequest, opts ...grpc.CallOption) (*ExpireDirectoryCopyResponse, error)
 	// ImportFiles gives a volume the files of a tar archive, and then moves its former data
 	// to the trash.
 	ImportFiles(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ImportFilesRequest, ImportFilesResponse], error)
@@ -538,6 +544,26 @@ func (c *nodeClient) InspectDirectory(ctx context.Context, in *InspectDirectoryR
 	return out, nil
 }
 
+func (c *nodeClient) CopyDirectory(ctx context.Context, in *CopyDirectoryRequest, opts ...grpc.CallOption) (*CopyDirectoryResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CopyDirectoryResponse)
+	err := c.cc.Invoke(ctx, Node_CopyDirectory_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeClient) ExpireDirectoryCopy(ctx context.Context, in *ExpireDirectoryCopyRequest, opts ...grpc.CallOption) (*ExpireDirectoryCopyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ExpireDirectoryCopyResponse)
+	err := c.cc.Invoke(ctx, Node_ExpireDirectoryCopy_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *nodeClient) ImportFiles(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ImportFilesRequest, ImportFilesResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[11], Node_ImportFiles_FullMethodName, cOpts...)
@@ -729,6 +755,10 @@ type NodeServer interface {
 	MeasureVolume(context.Context, *MeasureVolumeRequest) (*MeasureVolumeResponse, error)
 	// InspectDirectory says whether a restore could replace a directory of the node.
 	InspectDirectory(context.Context, *InspectDirectoryRequest) (*InspectDirectoryResponse, error)
+	// CopyDirectory keeps a copy of a directory beside it, for a restore point.
+	CopyDirectory(context.Context, *CopyDirectoryRequest) (*CopyDirectoryResponse, error)
+	// ExpireDirectoryCopy lets such a copy expire now.
+	ExpireDirectoryCopy(context.Context, *ExpireDirectoryCopyRequest) (*ExpireDirectoryCopyResponse, error)
 	// ImportFiles gives a volume the files of a tar archive, and then moves its former data
 	// to the trash.
 	ImportFiles(grpc.ClientStreamingServer[ImportFilesRequest, ImportFilesResponse]) error
@@ -853,6 +883,12 @@ func (UnimplementedNodeServer) MeasureVolume(context.Context, *MeasureVolumeRequ
 }
 func (UnimplementedNodeServer) InspectDirectory(context.Context, *InspectDirectoryRequest) (*InspectDirectoryResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method InspectDirectory not implemented")
+}
+func (UnimplementedNodeServer) CopyDirectory(context.Context, *CopyDirectoryRequest) (*CopyDirectoryResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CopyDirectory not implemented")
+}
+func (UnimplementedNodeServer) ExpireDirectoryCopy(context.Context, *ExpireDirectoryCopyRequest) (*ExpireDirectoryCopyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ExpireDirectoryCopy not implemented")
 }
 func (UnimplementedNodeServer) ImportFiles(grpc.ClientStreamingServer[ImportFilesRequest, ImportFilesResponse]) error {
 	return status.Error(codes.Unimplemented, "method ImportFiles not implemented")
@@ -1349,6 +1385,42 @@ func _Node_InspectDirectory_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Node_CopyDirectory_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CopyDirectoryRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).CopyDirectory(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_CopyDirectory_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).CopyDirectory(ctx, req.(*CopyDirectoryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Node_ExpireDirectoryCopy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ExpireDirectoryCopyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).ExpireDirectoryCopy(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_ExpireDirectoryCopy_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).ExpireDirectoryCopy(ctx, req.(*ExpireDirectoryCopyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Node_ImportFiles_Handler(srv interface{}, stream grpc.ServerStream) error {
 	return srv.(NodeServer).ImportFiles(&grpc.GenericServerStream[ImportFilesRequest, ImportFilesResponse]{ServerStream: stream})
 }
@@ -1550,6 +1622,14 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "InspectDirectory",
 			Handler:    _Node_InspectDirectory_Handler,
+		},
+		{
+			MethodName: "CopyDirectory",
+			Handler:    _Node_CopyDirectory_Handler,
+		},
+		{
+			MethodName: "ExpireDirectoryCopy",
+			Handler:    _Node_ExpireDirectoryCopy_Handler,
 		},
 		{
 			MethodName: "TakeSnapshot",

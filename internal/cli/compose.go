@@ -150,6 +150,7 @@ func (c *composeCommands) open(name string, do func(*deploy.Project) error) erro
 		Dynamic:       objects,
 		Images:        images,
 		Pods:          wherryv1.NewPodsClient(conn),
+		History:       wherryv1.NewHistoryClient(conn),
 		ClusterDomain: c.clusterDomain,
 		ImportImage: func(ctx context.Context, nodes []string, archive io.Reader) error {
 			return (&imageCommands{session: c.session, nodes: nodes}).importFrom(ctx, images, archive, "the image")
@@ -161,13 +162,14 @@ func (c *composeCommands) open(name string, do func(*deploy.Project) error) erro
 		HasBackups: func(ctx context.Context) (bool, error) {
 			return hasBackups(ctx, wherryv1.NewBackupsClient(conn))
 		},
-		Host:     host,
-		Engine:   docker.Find(),
-		Out:      c.aboveLine().Out,
-		ErrOut:   c.ErrOut,
-		Progress: func(label string) deploy.Progress { return c.transfer(label) },
-		Ask:      c.asker(),
-		PortWait: portWait,
+		Host:       host,
+		Engine:     docker.Find(),
+		Out:        c.aboveLine().Out,
+		ErrOut:     c.ErrOut,
+		Progress:   func(label string) deploy.Progress { return c.transfer(label) },
+		Ask:        c.asker(),
+		PortWait:   portWait,
+		SteadyTime: 10 * time.Second,
 	}
 	if named := *c.flags.Namespace; named != "" {
 		config.Namespace = named

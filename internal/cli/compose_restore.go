@@ -13,6 +13,7 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 func (c *composeCommands) history() *cobra.Command {
@@ -25,7 +26,7 @@ func (c *composeCommands) history() *cobra.Command {
 	output := historyOutputFlag(cmd)
 	cmd.RunE = c.withName(noArguments, func(ctx context.Context, p *deploy.Project, _ *project.Project, args []string) error {
 		return c.withHistory(func(client wherryv1.HistoryClient) error {
-			return c.printHistory(ctx, client, p.Namespace, args, *output)
+			return c.printProjectHistory(ctx, client, p.Namespace, args, *output)
 		})
 	})
 	return cmd
@@ -35,10 +36,11 @@ func (c *composeCommands) restore() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore [KIND/NAME|DIRECTORY]",
 		Short: "Return the project to a restore point",
-		Long: "Return the project to a restore point.\n\n" + aboutRestore + "\n\n" +
+		Long: "Return the project to a restore point.\n\n" + report.InComposeTerms(aboutRestore) + "\n\n" +
 			"The project's own files, such as compose.yaml and .env, return to a new subdirectory, and never replace the present files. " +
 			"If they are lost, name the project with -p.",
-		Example: "  wherry compose restore --to last-backup\n  wherry compose restore ./data --to 36h --as ./old-data\n" +
+		Example: "  wherry compose restore --to before-update\n  wherry compose restore --to last-backup\n" +
+			"  wherry compose restore ./data --to 36h --as ./old-data\n" +
 			"  wherry compose -p gitea restore",
 		Args: cobra.MaximumNArgs(1),
 	}
@@ -59,7 +61,7 @@ func (c *composeCommands) restore() *cobra.Command {
 			r.client = client
 			r.project = p.Name
 			r.ask = r.asker()
-			return plainRefusal(r.runWithFiles(ctx, p.Namespace, args, restoreFiles))
+			return r.runWithFiles(ctx, p.Namespace, args, restoreFiles)
 		})
 	})
 	return cmd
@@ -71,7 +73,25 @@ func (c *composeCommands) withHistory(do func(wherryv1.HistoryClient) error) err
 		return err
 	}
 	defer conn.Close()
-	return do(wherryv1.NewHistoryClient(conn))
+	if err := do(wherryv1.NewHistoryClient(conn)); err != nil {
+		return errors.New(report.InComposeTerms(err.Error()))
+	}
+	return nil
+}
+
+// printProjectHistory is printHistory in the terms of Compose.
+func (c *console) printProjectHistory(
+	ctx context.Context, client wherryv1.HistoryClient, namespace string, args []string, output string,
+) error {
+	list, err := listHistory(ctx, client, namespace, args, output)
+	if err != nil {
+		return err
+	}
+	err = c.printPointList(list, namespace, output, report.InComposeTerms)
+	for _, o := range list.GetOmittedPaths() {
+		fmt.Fprintf(c.ErrOut, "Warning: %s is not backed up: `wherry compose up -d --backup PATH` adds a directory\n", oneLine(o.GetPath()))
+	}
+	return err
 }
 
 // runWithFiles is run for a project. restoreFiles fetches the files that the cluster has now, and reports whether any were needed.

@@ -122,6 +122,8 @@ func (t *translationFlags) addStart() {
 	f.BoolVar(&t.Build, "build", false, "build images before starting containers")
 	f.BoolVar(&t.QuietPull, "quiet-pull", false, "pull without printing the images' names")
 	f.BoolVar(&t.NoDeps, "no-deps", false, "do not start the services' dependencies")
+	f.BoolVar(&t.NoRestorePoint, "no-restore-point", false,
+		"give services with data other images without a restore point, and do not wait until they have come up")
 	f.BoolVar(&t.RemoveOrphans, "remove-orphans", false, "remove the services that the file no longer has")
 	f.BoolVarP(&t.Yes, "yes", "y", false, "do not ask before services get host paths and privileges")
 }
@@ -188,6 +190,7 @@ func (c *composeCommands) up() *cobra.Command {
 			return err
 		}
 		o.Grace = grace()
+		o.ExpectsExit = a.abortOnExit || a.abortOnFailure || a.exitCodeFrom != ""
 		o.WaitTimeout = time.Duration(*waitTimeout) * time.Second
 		if _, exists := file.Services[a.exitCodeFrom]; !exists && a.exitCodeFrom != "" {
 			return fmt.Errorf("--exit-code-from: no such service: %s", a.exitCodeFrom)

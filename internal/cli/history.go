@@ -118,20 +118,35 @@ func parseSubject(args []string) (*wherryv1.HistorySubject, error) {
 }
 
 func (c *console) printHistory(ctx context.Context, client wherryv1.HistoryClient, namespace string, args []string, output string) error {
+	list, err := listHistory(ctx, client, namespace, args, output)
+	if err != nil {
+		return err
+	}
+	err = c.printPointList(list, namespace, output, func(text string) string { return text })
+	if output != "json" {
+		c.warnOfOmitted(list.GetOmittedPaths())
+	}
+	return err
+}
+
+func listHistory(
+	ctx context.Context, client wherryv1.HistoryClient, namespace string, args []string, output string,
+) (*wherryv1.ListRestorePointsResponse, error) {
 	if !slices.Contains([]string{"", "wide", "json"}, output) {
-		return fmt.Errorf("--output must be json, wide or empty, not %q", output)
+		return nil, fmt.Errorf("--output must be json, wide or empty, not %q", output)
 	}
 	subject, err := parseSubject(args)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	request := &wherryv1.ListRestorePointsRequest{Namespace: namespace, Subject: subject}
-	list, err := client.ListRestorePoints(ctx, request, grpc.MaxCallRecvMsgSize(maxHistory))
-	if err != nil {
-		return err
-	}
+	return client.ListRestorePoints(ctx, request, grpc.MaxCallRecvMsgSize(maxHistory))
+}
+
+// printPointList prints the points. word puts a text in the terms of the user's command.
+func (c *console) printPointList(list *wherryv1.ListRestorePointsResponse, namespace, output string, word func(string) string) error {
 	if output == "json" {
 		_, err := fmt.Fprintln(c.Out, protojson.Format(list))
 		return err
@@ -139,28 +154,30 @@ func (c *console) printHistory(ctx context.Context, client wherryv1.HistoryClien
 	w := newTable(c.Out)
 	switch {
 	case len(list.GetPoints()) == 0:
-		fmt.Fprintf(c.ErrOut, "No restore points found in namespace %s.\n", namespace)
+		fmt.Fprintf(c.ErrOut, "No restore points found in %s %s.\n", word("namespace"), namespace)
 	case output == "wide":
-		printCopies(w, list.GetPoints())
+		printCopies(w, list.GetPoints(), word)
 	default:
-		printPoints(w, list.GetPoints())
+		printPoints(w, list.GetPoints(), word)
 	}
-	err = w.Flush()
+	err := w.Flush()
 	for _, place := range list.GetUnavailablePlaces() {
 		fmt.Fprintln(c.ErrOut, "Warning:", oneLine(place.GetMessage()))
 	}
-	c.warnOfOmitted(list.GetOmittedPaths())
 	return err
 }
 
-func printPoints(w io.Writer, list []*wherryv1.RestorePoint) {
+func printPoints(w io.Writer, list []*wherryv1.RestorePoint, word func(string) string) {
 	printRow(w, "POINT", "AGE", "REASON", "WHERE", "DATA", "IMAGES")
 	for _, p := range list {
-		printRow(w, report.PointRow(p)...)
+		const reason = 2
+		row := report.PointRow(p)
+		row[reason] = word(row[reason])
+		printRow(w, row...)
 	}
 }
 
-func printCopies(w io.Writer, list []*wherryv1.RestorePoint) {
+func printCopies(w io.Writer, list []*wherryv1.RestorePoint, word func(string) string) {
 	printRow(w, "POINT", "DATA", "COPY", "TIME", "SIZE", "REASON", "WHERE", "IMAGES")
 	for _, p := range list {
 		for _, c := range p.GetCopies() {
@@ -171,7 +188,7 @@ func printCopies(w io.Writer, list []*wherryv1.RestorePoint) {
 				place += ", series " + c.GetSource()
 			}
 			printRow(w, p.GetId(), report.DataName(c), cmp.Or(name, "-"), localTime(c.GetCreateTime()), size(c.GetSizeBytes()),
-				report.PointReason(p), place, cmp.Or(report.Distinct(c.GetImages()), "-"))
+				word(report.PointReason(p)), place, cmp.Or(report.Distinct(c.GetImages()), "-"))
 		}
 	}
 }

@@ -58,7 +58,7 @@ func TestPrintPoints(t *testing.T) {
 				Copies:          []*wherryv1.DataCopy{of("db"), of("files")},
 				FormerNamespace: true,
 			},
-		})
+		}, strings.Clone)
 		image := oneLine("gitea:1.25\x1b")
 		want := "POINT\tAGE\tREASON\tWHERE\tDATA\tIMAGES\n" +
 			"7f3a\t60m\tbefore restore\tn1 for 6d\tdb\t" + image + "\n" +

@@ -19,8 +19,8 @@ func (c *imageCommands) outdated() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "outdated",
 		Short: "List the workloads that have newer images",
-		Long: "Ask the registries whether the tags of Deployments, StatefulSets, DaemonSets and CronJobs have moved, or have " +
-			"newer versions of the same pattern. The nodes ask, with each workload's pull secrets, and pull nothing.",
+		Long: "Ask the registries whether the tags of Compose services, Deployments, StatefulSets, DaemonSets and CronJobs " +
+			"have moved, or have newer versions of the same pattern. The nodes ask, with each workload's pull secrets, and pull nothing.",
 		Args: cobra.NoArgs,
 		PreRunE: func(*cobra.Command, []string) error {
 			if len(c.nodes) > 0 {

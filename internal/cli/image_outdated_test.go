@@ -38,7 +38,7 @@ func (c *imageCheck) Recv() (*wherryv1.CheckImagesResponse, error) {
 func TestImageOutdated(t *testing.T) {
 	web := &wherryv1.Subject{Kind: "Deployment", Namespace: "a", Name: "web"}
 	updates := []*wherryv1.ImageUpdate{
-		{Workload: web, Container: "app", Image: "app:1", Major: "2", AutoUpdate: "major", Held: "it is paused"},
+		{Workload: web, Container: "app", Image: "app:1", Major: "2", AutoUpdate: "digest", Held: "it is paused"},
 		{Workload: web, Container: "side", Image: "side", Failure: "no answer"},
 	}
 	tests := []struct {

@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
+	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
@@ -47,17 +48,25 @@ type restoring struct {
 	hasFiles bool
 }
 
+// word returns a message in the terms of the user's command.
+func (r *restoring) word(message string) string {
+	if r.project == "" {
+		return message
+	}
+	return report.InComposeTerms(message)
+}
+
 func (r *restoring) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&r.to, "to", "", `a point of "wherry history"; last-backup, before-update or before-restore; a VolumeSnapshot; a volume; `+
 		`or a time, such as 2030-01-02, "2030-01-02 15:04" or 36h (ago)`)
 	f.StringVar(&r.as, "as", "", "give the data to this claim or directory instead, which is created if it is missing")
 	f.StringVar(&r.node, "node", "",
-		"node for new volumes, and for the directories of a removed node; default: the former node, or one that suits the pods")
+		"node for new volumes, and for the directories of a removed node; default: the former node, or one that suits the application")
 	f.BoolVar(&r.dataOnly, "data-only", false, "leave the objects as they are")
 	f.BoolVar(&r.dryRun, "dry-run", false, "only show the plan")
 	f.BoolVarP(&r.yes, "yes", "y", false, "do not ask")
-	f.BoolVar(&r.cancel, "cancel", false, "end an unfinished or failed restore, and start its pods on the data as they are")
+	f.BoolVar(&r.cancel, "cancel", false, "end an unfinished or failed restore, and start its containers on the data as they are")
 	for _, flag := range []string{"to", "as", "node", "data-only"} {
 		cmd.MarkFlagsMutuallyExclusive("cancel", flag)
 	}
@@ -99,11 +108,11 @@ func (r *restoring) run(ctx context.Context, namespace string, args []string) er
 	}
 	plan, err := r.plan(ctx, request)
 	if r.hasFiles && lacksNothing(err) {
-		fmt.Fprintln(r.ErrOut, "In the cluster:", oneLine(err.Error()))
+		fmt.Fprintln(r.ErrOut, "In the cluster:", r.word(oneLine(err.Error())))
 		return nil
 	}
 	if choices := choicesIn(err); len(choices) > 0 {
-		if request.Moment, err = r.choose(ctx, r.commandLine(namespace, args), err.Error(), choices); err != nil {
+		if request.Moment, err = r.choose(ctx, r.commandLine(namespace, args), r.word(err.Error()), choices); err != nil {
 			return err
 		}
 		r.to = request.GetPoint()
@@ -245,7 +254,11 @@ func (r *restoring) carryOut(ctx context.Context, request *wherryv1.RestoreAppli
 		}
 		stream, err := r.client.RestoreApplication(ctx, request)
 		return receiveAll(stream, err, func(resp *wherryv1.RestoreApplicationResponse) error {
-			f.show(resp.GetProgress(), true)
+			progress := &wherryv1.Progress{Detail: r.word(resp.GetProgress().GetDetail()), Problem: r.word(resp.GetProgress().GetProblem())}
+			for _, warning := range resp.GetProgress().GetWarnings() {
+				progress.Warnings = append(progress.Warnings, r.word(warning))
+			}
+			f.show(progress, true)
 			if resp.GetTotalBytes() >= 1e6 { // the unit is MB
 				f.report.Show(rate.describe(resp.GetRestoredBytes(), resp.GetTotalBytes(), time.Now()))
 			}

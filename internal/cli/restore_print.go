@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -14,9 +15,9 @@ import (
 
 func (r *restoring) printPlan(namespace string, plan *wherryv1.RestorePlan) error {
 	if plan.GetRunning() {
-		fmt.Fprintf(r.Out, "This restore is running in namespace %s:\n", namespace)
+		fmt.Fprintf(r.Out, "This restore is running in %s %s:\n", r.word("namespace"), cmp.Or(r.project, namespace))
 	} else {
-		fmt.Fprintf(r.Out, "Plan for namespace %s:\n", namespace)
+		fmt.Fprintf(r.Out, "Plan for %s %s:\n", r.word("namespace"), cmp.Or(r.project, namespace))
 	}
 	w := newTable(r.Out)
 	if len(plan.GetClaims()) > 0 {
@@ -49,14 +50,14 @@ func (r *restoring) printPlan(namespace string, plan *wherryv1.RestorePlan) erro
 		fmt.Fprintf(r.Out, "  The objects are as of %s.\n", momentOf(plan.GetObjectsTime()))
 	}
 	for _, warning := range plan.GetWarnings() {
-		fmt.Fprintln(r.ErrOut, "Warning:", oneLine(warning))
+		fmt.Fprintln(r.ErrOut, "Warning:", r.word(oneLine(warning)))
 	}
 	return nil
 }
 
 func (r *restoring) printList(label string, names []string) {
 	if len(names) > 0 {
-		fmt.Fprintf(r.Out, "%s: %s\n", label, oneLine(strings.Join(names, ", ")))
+		fmt.Fprintln(r.Out, r.word(label+": "+oneLine(strings.Join(names, ", "))))
 	}
 }
 
@@ -95,7 +96,8 @@ func (r *restoring) printResult(request *wherryv1.RestoreApplicationRequest, pla
 		fmt.Fprintln(r.Out, "The restore is complete.")
 		return
 	}
-	fmt.Fprintf(r.Out, "The restore is complete. `wherry -n %s restore --to before-restore` undoes it.\n", request.GetNamespace())
+	undo := (&restoring{project: r.project}).commandLine(request.GetNamespace(), nil)
+	fmt.Fprintf(r.Out, "The restore is complete. `%s --to before-restore` undoes it.\n", undo)
 }
 
 // minEstimate is how long bytes must have been arriving before the time left is estimated.

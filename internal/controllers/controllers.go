@@ -58,6 +58,7 @@ import (
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/scheduler"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
 )
 
 // Config holds the dependencies of the control loops.
@@ -135,6 +136,9 @@ func All(cfg Config) []daemon.Part {
 // ImageUpdates is the identity of the automatic updates of images, which package health/imageupdates runs.
 var ImageUpdates = reconcile.NewIdentity("image-update").
 	Allow("update", "apps", "deployments statefulsets").
+	Allow("update", "batch", "jobs").
+	Allow("update", "", "persistentvolumeclaims").
+	Allow("create update", snapshots.Group, "volumesnapshots").
 	Events("image-update-controller")
 
 // Roles returns the built-in roles of the controllers and the scheduler.

@@ -29,6 +29,9 @@ var composeTerms = map[string]string{
 	"namespace": "project", "namespaces": "projects", "Namespace": "Project",
 }
 
+// objectTerms has the kinds that messages write as KIND/NAME.
+var objectTerms = map[string]string{"deployment": "service", "job": "service", "pod": "container", "namespace": "project"}
+
 // wordOrQuote matches a command, a quotation, or a word with all that makes it a name or a path.
 var wordOrQuote = regexp.MustCompile("`[^`]*`" + `|"[^"]*"|Pod Security|Service Unavailable|[-\w/]+(?:[.:=@][-\w/]+)*`)
 
@@ -38,6 +41,9 @@ func InComposeTerms(message string) string {
 	return wordOrQuote.ReplaceAllStringFunc(message, func(word string) string {
 		if term, known := composeTerms[word]; known {
 			return term
+		}
+		if kind, name, named := strings.Cut(word, "/"); named && objectTerms[kind] != "" {
+			return objectTerms[kind] + " " + name
 		}
 		return word
 	})

@@ -10,19 +10,21 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/base/crontab"
-	"github.com/wherry-project/wherry/internal/base/imagetag"
 )
 
 // The annotations of a Deployment or StatefulSet: docs/updates.md.
 const (
-	// Range lets Wherry update a workload's images, up to a step of the size digest, patch, minor or major.
-	Range = "wherry.dev/auto-update"
+	// Follow lets Wherry update a workload's images when their tags move, if its value is digest.
+	Follow = "wherry.dev/auto-update"
 	// Window limits the times at which an automatic update of images may begin.
 	Window = "wherry.dev/auto-update-window"
 )
 
-// off is the value of Range that equals its absence.
-const off = "false"
+// The values of Follow. Off equals its absence.
+const (
+	Digest = "digest"
+	Off    = "false"
+)
 
 // The limits of a window's length.
 const (
@@ -30,34 +32,28 @@ const (
 	maxWindow = 7 * 24 * time.Hour
 )
 
-// Policy says which updates a workload takes, and when.
+// Policy says whether a workload takes updates, and when.
 type Policy struct {
-	// Largest is the largest step, or None without automatic updates.
-	Largest imagetag.Step
+	Enabled bool
 	opens   cron.Schedule // nil: always open
 	length  time.Duration
 }
 
 // Requested reports whether a workload asks for automatic updates, even if by an invalid value.
 func Requested(workload metav1.Object) bool {
-	value, has := workload.GetAnnotations()[Range]
-	return has && value != off
+	value, has := workload.GetAnnotations()[Follow]
+	return has && value != Off
 }
 
 // Of returns the policy of a workload. If an annotation is invalid, the policy allows no update.
 func Of(workload metav1.Object) (Policy, field.ErrorList) {
 	annotations := workload.GetAnnotations()
 	at := field.NewPath("metadata", "annotations")
-	var p Policy
+	p := Policy{Enabled: annotations[Follow] == Digest}
 	var errs field.ErrorList
-	if Requested(workload) {
-		steps := map[string]imagetag.Step{
-			"digest": imagetag.Digest, "patch": imagetag.Patch, "minor": imagetag.Minor, "major": imagetag.Major,
-		}
-		p.Largest = steps[annotations[Range]]
-		if p.Largest == imagetag.None {
-			errs = append(errs, field.Invalid(at.Key(Range), annotations[Range], `must be "digest", "patch", "minor", "major" or "false"`))
-		}
+	if Requested(workload) && !p.Enabled {
+		errs = append(errs, field.Invalid(at.Key(Follow), annotations[Follow],
+			`must be "digest" or "false"; to get each patch, use "digest" with a tag that moves, such as 1.24`))
 	}
 	if text, has := annotations[Window]; has {
 		p.opens, p.length = parseWindow(text)

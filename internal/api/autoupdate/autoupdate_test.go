@@ -6,48 +6,46 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/wherry-project/wherry/internal/base/imagetag"
 )
 
-func annotated(largest, window string) *metav1.ObjectMeta {
-	return &metav1.ObjectMeta{Annotations: map[string]string{Range: largest, Window: window}}
+func annotated(value, window string) *metav1.ObjectMeta {
+	return &metav1.ObjectMeta{Annotations: map[string]string{Follow: value, Window: window}}
 }
 
-func TestRange(t *testing.T) {
-	steps := map[string]imagetag.Step{
-		"false": imagetag.None, "digest": imagetag.Digest, "patch": imagetag.Patch, "minor": imagetag.Minor, "major": imagetag.Major,
-	}
-	for value, want := range steps {
-		if p, errs := Of(annotated(value, "@daily for 1h")); p.Largest != want || errs != nil {
-			t.Errorf("%s: step %v, errors %v; want step %v", value, p.Largest, errs, want)
+func TestValues(t *testing.T) {
+	for value, want := range map[string]bool{"false": false, "digest": true} {
+		if p, errs := Of(annotated(value, "@daily for 1h")); p.Enabled != want || errs != nil {
+			t.Errorf("%s: enabled %v, errors %v; want %v", value, p.Enabled, errs, want)
 		}
 	}
 }
 
 func TestInvalidAnnotationsAllowNoUpdate(t *testing.T) {
-	tests := []struct{ largest, window, want string }{
-		{"true", "0 4 * * * for 2h", Range + "]"},
-		{"", "0 4 * * * for 2h", Range + "]"},
-		{"patch", "", Window},
-		{"patch", "0 4 * * *", Window},
-		{"patch", "0 4 * * * for 1m", Window},
-		{"patch", "0 4 * * * for 200h", Window},
-		{"patch", "0 4 30 2 * for 2h", Window},
-		{"patch", "@every 1h for 2h", Window},
-		{"patch", "CRON_TZ=Nowhere 0 4 * * * for 2h", Window},
-		{"patch", "CRON_TZ=UTC for 2h", Window},
+	tests := []struct{ value, window, want string }{
+		{"true", "0 4 * * * for 2h", Follow + "]"},
+		{"patch", "0 4 * * * for 2h", Follow + "]"},
+		{"minor", "0 4 * * * for 2h", Follow + "]"},
+		{"major", "0 4 * * * for 2h", Follow + "]"},
+		{"", "0 4 * * * for 2h", Follow + "]"},
+		{"digest", "", Window},
+		{"digest", "0 4 * * *", Window},
+		{"digest", "0 4 * * * for 1m", Window},
+		{"digest", "0 4 * * * for 200h", Window},
+		{"digest", "0 4 30 2 * for 2h", Window},
+		{"digest", "@every 1h for 2h", Window},
+		{"digest", "CRON_TZ=Nowhere 0 4 * * * for 2h", Window},
+		{"digest", "CRON_TZ=UTC for 2h", Window},
 	}
 	for _, tt := range tests {
-		p, errs := Of(annotated(tt.largest, tt.window))
-		if len(errs) != 1 || !strings.Contains(errs[0].Field, tt.want) || p.Largest != imagetag.None {
-			t.Errorf("%q, %q: step %v, errors %v; want no step, and an error about %s", tt.largest, tt.window, p.Largest, errs, tt.want)
+		p, errs := Of(annotated(tt.value, tt.window))
+		if len(errs) != 1 || !strings.Contains(errs[0].Field, tt.want) || p.Enabled {
+			t.Errorf("%q, %q: enabled %v, errors %v; want no update, and an error about %s", tt.value, tt.window, p.Enabled, errs, tt.want)
 		}
 	}
 }
 
 func TestWindow(t *testing.T) {
-	p, errs := Of(annotated("patch", "CRON_TZ=Asia/Tokyo 0 23 * * 6 for 2h")) // 14:00 to 16:00 in UTC
+	p, errs := Of(annotated("digest", "CRON_TZ=Asia/Tokyo 0 23 * * 6 for 2h")) // 14:00 to 16:00 in UTC
 	if errs != nil {
 		t.Fatal(errs)
 	}

@@ -9,6 +9,6 @@ const (
 	ServiceLabel = "compose.wherry.dev/service"
 	// SourceAnnotation names the volume or path of a Compose file for which a claim was created.
 	SourceAnnotation = "compose.wherry.dev/source"
-	// ImagesAnnotation lists the IDs of the images in a pod of a Compose project, so that a new image replaces the pod.
+	// ImagesAnnotation ties the names of the images in a pod of a Compose project to their IDs, so that only `up` changes an image.
 	ImagesAnnotation = "compose.wherry.dev/images"
 )

@@ -3,6 +3,7 @@
 package imagetag
 
 import (
+	"cmp"
 	"regexp"
 	"slices"
 	"strconv"
@@ -15,11 +16,10 @@ type Step int
 
 // The steps.
 const (
-	None   Step = iota
-	Digest      // the same tag with other content
-	Patch       // the third or a later number
-	Minor       // the second number
-	Major       // the first number
+	None  Step = iota
+	Patch      // the third or a later number
+	Minor      // the second number
+	Major      // the first number
 )
 
 // Newer has the newest tag for each size of step from a tag. A field is empty if there is no such tag.
@@ -29,29 +29,40 @@ type Newer struct {
 	Major string `json:"major,omitempty"`
 }
 
-// Tags returns the tags that are set, the newest first.
-func (n Newer) Tags() []string {
-	return slices.DeleteFunc([]string{n.Major, n.Minor, n.Patch}, func(tag string) bool { return tag == "" })
+// Find returns the newest successors of current among tags.
+func Find(current string, tags []string) Newer {
+	all := Successors(current, tags)
+	return Newer{Patch: cmp.Or(all[Patch]...), Minor: cmp.Or(all[Minor]...), Major: cmp.Or(all[Major]...)}
 }
 
-// Find returns the newest successors of current among tags. Successors can be passed again with more tags, so
-// a long list can be read in parts.
-func Find(current string, tags []string) Newer {
+// Successors returns the successors of current among tags for each size of step, the newest first.
+func Successors(current string, tags []string) map[Step][]string {
 	from, ok := parse(current)
 	if !ok {
-		return Newer{}
+		return nil
 	}
-	var newest [Major + 1]version
+	var later []version
 	for _, tag := range tags {
-		v, ok := parse(tag)
-		if !ok {
-			continue
-		}
-		if step := from.stepTo(v); step != None && v.follows(newest[step]) {
-			newest[step] = v
+		if v, ok := parse(tag); ok && from.stepTo(v) != None {
+			later = append(later, v)
 		}
 	}
-	return Newer{Patch: newest[Patch].tag, Minor: newest[Minor].tag, Major: newest[Major].tag}
+	slices.SortStableFunc(later, func(a, b version) int { return b.compare(a) })
+	all := map[Step][]string{}
+	for _, v := range later {
+		step := from.stepTo(v)
+		all[step] = append(all[step], v.tag)
+	}
+	return all
+}
+
+// SameSeries reports whether two versions of one pattern differ only in their third or later numbers.
+func SameSeries(a, b string) bool {
+	series := func(tag string) []uint64 {
+		v, _ := parse(tag)
+		return v.release[:min(len(v.release), 2)]
+	}
+	return slices.Equal(series(a), series(b))
 }
 
 // IsVersion reports whether a tag can have successors. A tag such as latest cannot.
@@ -116,14 +127,14 @@ func parse(tag string) (version, bool) {
 	}, true
 }
 
-// follows reports whether v is newer than other, which has the same pattern or is the zero value.
-func (v version) follows(other version) bool {
-	return slices.Compare(slices.Concat(v.release, v.variant), slices.Concat(other.release, other.variant)) > 0
+// compare orders two versions of one pattern, the older first.
+func (v version) compare(other version) int {
+	return cmp.Or(slices.Compare(v.release, other.release), slices.Compare(v.variant, other.variant))
 }
 
 // stepTo returns the size of the step from v to next, or None if next is no successor.
 func (v version) stepTo(next version) Step {
-	if v.pattern != next.pattern || !next.follows(v) || !v.sameVariant(next) {
+	if v.pattern != next.pattern || next.compare(v) <= 0 || !v.sameVariant(next) {
 		return None
 	}
 	for place, from := range v.release {

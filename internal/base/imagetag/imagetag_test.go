@@ -46,12 +46,8 @@ func TestFind(t *testing.T) {
 				t.Errorf("Find(%q, %q) = %+v, want %+v", tt.current, tags, got, tt.want)
 			}
 			slices.Reverse(tags)
-			var got Newer
-			for _, tag := range tags {
-				got = Find(tt.current, append(got.Tags(), tag))
-			}
-			if got != tt.want {
-				t.Errorf("Find(%q) of %q, tag by tag = %+v, want %+v", tt.current, tags, got, tt.want)
+			if got := Find(tt.current, tags); got != tt.want {
+				t.Errorf("Find(%q) of %q = %+v, want %+v", tt.current, tags, got, tt.want)
 			}
 		})
 	}

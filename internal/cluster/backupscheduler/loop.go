@@ -1,6 +1,7 @@
 package backupscheduler
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -86,7 +87,9 @@ func (a *Scheduler) Run(ctx context.Context) error {
 			a.Log.Warn("read the catalog of backups failed", "err", err)
 			wake.Sleep(ctx, 10*time.Second)
 		case v.Catalog == nil:
-			v.await(waiting, backupcatalog.ConfigResource)
+			timer := time.AfterFunc(next, stop)
+			v.await(waiting, backupcatalog.ConfigResource, restorerecord.Resource)
+			timer.Stop()
 		default:
 			sent = sent.send(v)
 			timer := time.AfterFunc(next, stop)
@@ -105,13 +108,18 @@ func (l *loop) step(ctx context.Context, wakeUp func()) (view, time.Duration, er
 	defer l.mu.Unlock()
 	l.wake = wakeUp
 	v, err := l.load(ctx, store.Any)
-	if err != nil || v.Catalog == nil {
+	if err != nil {
 		return v, 0, err
 	}
+	known := v
+	known.Catalog = cmp.Or(v.Catalog, &backupcatalog.Catalog{Entries: []*backupcatalog.Entry{{}}})
 	for _, t := range l.running {
-		if t.obsolete != nil && t.obsolete(v) {
+		if t.obsolete != nil && t.obsolete(known) {
 			t.cancel(errObsolete)
 		}
+	}
+	if v.Catalog == nil { // a directory returns from a copy on its node also without backups
+		return v, l.scheduleLocked(ctx, planDirectoryRestores(known)), nil
 	}
 	nextMinute := v.now.Truncate(time.Minute).Add(time.Minute).Sub(v.now)
 	return v, min(nextMinute, l.scheduleLocked(ctx, plan(v))), nil

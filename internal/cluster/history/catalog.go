@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
+	"github.com/wherry-project/wherry/internal/cluster/updatepoints"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
@@ -45,6 +46,7 @@ type catalog struct {
 	// key verifies the stamps.
 	key      []byte
 	restores *restorerecord.Log
+	updates  *updatepoints.Log
 }
 
 // newCatalog returns the catalog of a namespace, without the copies on the nodes.
@@ -56,6 +58,9 @@ func newCatalog(snap *store.Snapshot, namespace string) (catalog, error) {
 	}
 	c.key = lineage.Key
 	if c.restores, err = restorerecord.Load(snap, namespace); err != nil {
+		return c, err
+	}
+	if c.updates, err = updatepoints.Load(snap, namespace); err != nil {
 		return c, err
 	}
 	c.backups, err = backupcatalog.Load(snap)
@@ -146,7 +151,16 @@ func (c *catalog) points() ([]points.Point, error) {
 			copies = append(copies, found)
 		}
 	}
-	return points.Group(append(copies, c.backedUp()...), c.states()), nil
+	for i := range copies {
+		copies[i] = c.updates.Place(copies[i])
+	}
+	all := points.Group(append(copies, c.backedUp()...), c.states())
+	for i, p := range all {
+		if p.Reason == points.BeforeUpdate {
+			all[i].Objects = c.updates.Objects(p.Copies[0].Batch)
+		}
+	}
+	return all, nil
 }
 
 // byID returns the first copy with each ID.

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
@@ -204,8 +205,8 @@ func checkUsers(ctx context.Context, p *planner, step restorerecord.Step) error 
 
 func noteStops(p *planner, pods []*corev1.Pod) {
 	for _, pod := range pods {
-		if !slices.Contains(p.plan.Stops, pod.Name) {
-			p.plan.Stops = append(p.plan.Stops, pod.Name)
+		if name := cmp.Or(pod.Labels[projects.ServiceLabel], pod.Name); !slices.Contains(p.plan.Stops, name) {
+			p.plan.Stops = append(p.plan.Stops, name)
 		}
 	}
 }

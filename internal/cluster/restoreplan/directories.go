@@ -234,8 +234,10 @@ func planDirectory(ctx context.Context, p *planner, c points.Copy, target hostdi
 	}
 	disk := hostdirs.Directory{Node: target.Node, Path: state.Mount}
 	elsewhere := "Its files are in " + hostdirs.FormerPath(c.Directory, c.Handle)
-	if c.Form == points.Backup {
+	if c.Reason != points.BeforeRestore { // a former directory only moves back
 		needs[disk] += min(max(c.Bytes, 0), math.MaxInt64-needs[disk])
+	}
+	if c.Form == points.Backup {
 		elsewhere = fmt.Sprintf("`wherry -n %s restore DIRECTORY --to %s --as PATH` restores it elsewhere", p.Namespace, c.ID)
 		if err := checkBackup(ctx, p, c, state); err != nil {
 			return err

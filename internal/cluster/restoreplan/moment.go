@@ -67,10 +67,12 @@ const oneDeletion = 5 * time.Second
 
 func areOfOneMoment(first, last points.Copy) bool {
 	switch apart := last.Time.Sub(first.Time); {
-	case first.Form != last.Form, first.Batch != last.Batch:
+	case first.Batch != last.Batch:
 		return false
 	case first.Batch != "":
 		return apart <= sameMoment
+	case first.Form != last.Form:
+		return false
 	default: // pods go on writing between two snapshots or two imports
 		return first.Form != points.Snapshot && !first.Superseded() && apart <= oneDeletion
 	}

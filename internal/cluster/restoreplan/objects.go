@@ -1,8 +1,10 @@
 package restoreplan
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
@@ -27,7 +30,7 @@ func readObjectsOf(ctx context.Context, p *planner, point points.Point) error {
 	switch {
 	case !p.withObjects():
 		return nil
-	case point.Objects.Reason == points.BeforeRestore:
+	case point.Objects.Reason == points.BeforeRestore, point.Objects.Reason == points.BeforeUpdate:
 		objects, err := restorerecord.Replaced(p.State, point.Objects.ID)
 		if err != nil {
 			return err
@@ -173,10 +176,24 @@ func planCreation(ctx context.Context, p *planner, o savedobjects.Object) error 
 			return err
 		}
 	default:
+		if err := checkSameKind(p, o); err != nil || savedobjects.HasEnded(o.Saved) {
+			return err
+		}
 		p.future.planned[o.Key()] = obj
 	}
 	p.plan.Create = append(p.plan.Create, ref)
 	return nil
+}
+
+// checkSameKind refuses to create a Compose service that now has a workload of the other kind. Both would run on the same data.
+func checkSameKind(p *planner, o savedobjects.Object) error {
+	name := o.Saved.GetName()
+	isTwin := func(w api.Object) bool { return savedobjects.IsService(w) && w.GetName() == name }
+	if !savedobjects.IsService(o.Saved) || !slices.ContainsFunc(p.workloads(), isTwin) {
+		return nil
+	}
+	return transfers.Refuse(transfers.InUse, "the key restart of service %s has changed since the point: run `wherry compose down %[1]s`, "+
+		"which keeps its data, and repeat this command", name)
 }
 
 // retainedVolume returns the volume to which a claim without a copy returns, or "" if the claim begins empty.
@@ -210,7 +227,9 @@ func planUpdate(ctx context.Context, p *planner, o savedobjects.Object) error {
 	present := p.State.Lookup(o.Key())
 	next := o.Reverted(present)
 	if next == nil {
-		if w, rollsOut := rollback.Of(present); rollsOut && !w.Paused && p.revert && usesRestored(p, present) {
+		w, rollsOut := rollback.Of(present)
+		canReturn := rollsOut && !w.Paused || savedobjects.IsServiceJob(present)
+		if canReturn && p.revert && usesRestored(p, present) {
 			p.plan.Unchanged = append(p.plan.Unchanged, restorerecord.Ref{Key: o.Key(), Name: o.String()})
 		}
 		return nil
@@ -236,19 +255,55 @@ func planUpdate(ctx context.Context, p *planner, o savedobjects.Object) error {
 		return transfers.Refuse(transfers.Busy, "%v is paused, so its template cannot return: run `wherry -n %s rollout resume %[1]v`, "+
 			"or pass --data-only", o, p.Namespace)
 	}
-	trial := next.DeepCopyObject().(api.Object)
-	trial.SetResourceVersion("") // the object's status may have changed since p.State
-	if err := p.API.CheckUpdate(ctx, trial); err != nil {
+	if err := checkReturn(ctx, p, o, next); err != nil {
 		return transfers.Refuse(transfers.Busy, "%v cannot return: %w; delete it first, or pass --data-only", o, err)
 	}
 	warnOfManager(p, present)
+	warnOfMovedTags(p, present, next)
 	p.future.planned[o.Key()] = next
 	p.plan.Update = append(p.plan.Update, restorerecord.Ref{Key: o.Key(), Name: o.String()})
 	return nil
 }
 
+// checkReturn makes a dry run of the write that sets an object back.
+func checkReturn(ctx context.Context, p *planner, o savedobjects.Object, next api.Object) error {
+	if !savedobjects.IsServiceJob(next) {
+		trial := next.DeepCopyObject().(api.Object)
+		trial.SetResourceVersion("") // the object's status may have changed since p.State
+		return p.API.CheckUpdate(ctx, trial)
+	}
+	job, err := o.NewJob(next)
+	if err != nil {
+		return err
+	}
+	if err := p.API.CheckCreate(ctx, job); !errors.Is(err, apierr.ErrAlreadyExists) {
+		return err
+	}
+	return nil
+}
+
+// warnOfMovedTags names the images of a Compose service that return although its file need not change.
+func warnOfMovedTags(p *planner, present, next api.Object) {
+	if !savedobjects.IsService(next) {
+		return
+	}
+	now := projects.PinsOf(savedobjects.TemplateOf(present).Annotations)
+	then := projects.PinsOf(savedobjects.TemplateOf(next).Annotations)
+	for _, name := range slices.Sorted(maps.Keys(then)) {
+		switch pin := then[name]; {
+		case cmp.Or(now[name].ID, pin.ID) == pin.ID:
+		case pin.Digest != "":
+			p.ops.Warn("the next `up` updates %s again, unless the file says `image: %s`", name, pin.Reference(name))
+		default:
+			p.ops.Warn("the next `up` updates %s again, unless you build or import the former image", name)
+		}
+	}
+}
+
 func warnOfManager(p *planner, obj api.Object) {
-	if manager := managerOf(obj); manager != "" {
+	if obj.GetLabels()[projects.ProjectLabel] != "" {
+		p.ops.Warn("the next `wherry compose up` applies the Compose file again: make the same change there")
+	} else if manager := managerOf(obj); manager != "" {
 		p.ops.Warn("%s manages %s, and may undo its restore: make the same change there", manager, p.nameOf(obj))
 	}
 }
@@ -264,8 +319,6 @@ func managerOf(obj api.Object) string {
 			return "Flux"
 		case "argocd-controller", "argocd-application-controller":
 			return "Argo CD"
-		case "wherry-compose":
-			return "a Compose file"
 		case "helm":
 			return "helm"
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -182,6 +183,9 @@ func (a *attempt) reserve(ctx context.Context, volume string, former *corev1.Per
 
 // update gives an object its saved template or data. The fields keep their managers, so the next apply has no conflict.
 func (a *attempt) update(ctx context.Context, o savedobjects.Object) error {
+	if savedobjects.IsServiceJob(o.Saved) {
+		return a.replaceJob(ctx, o)
+	}
 	return a.change(ctx, o.Key(), func(present api.Object) error {
 		next := o.Reverted(present)
 		if next == nil {
@@ -195,6 +199,34 @@ func (a *attempt) update(ctx context.Context, o savedobjects.Object) error {
 		noteTemplate(a.Restore, o.String(), written)
 		return err
 	})
+}
+
+// replaceJob is update for a Job, whose template cannot change. The Job is missing if a leader has died between the two writes.
+func (a *attempt) replaceJob(ctx context.Context, o savedobjects.Object) error {
+	present, err := a.present(ctx, o.Key())
+	if err != nil {
+		return err
+	}
+	var next api.Object
+	if present != nil {
+		next = o.Reverted(present)
+		if next == nil {
+			return nil
+		}
+		if err := restorerecord.KeepReplaced(ctx, a.Store, a.Point(), o.Key(), present); err != nil {
+			return err
+		}
+		options := metav1.NewPreconditionDeleteOptions(string(present.GetUID()))
+		options.PropagationPolicy = new(metav1.DeletePropagationBackground)
+		if err := a.write.Delete(ctx, o.Key(), *options); apierr.IgnoreNotFound(err) != nil {
+			return err
+		}
+	}
+	job, err := o.NewJob(next)
+	if err != nil {
+		return err
+	}
+	return a.write.Recreate(ctx, job)
 }
 
 // setOwners gives the created objects their former owners.

@@ -52,7 +52,7 @@ func (a *attempt) isOutdated(pod *corev1.Pod) bool {
 	}
 	if owner.Kind == "Job" {
 		job, exists := a.snap.Lookup(api.Key{Resource: "jobs.batch", Namespace: a.namespace, Name: owner.Name}).(*batchv1.Job)
-		return exists && isOutdatedJob(a.Restore, job)
+		return exists && (job.UID != owner.UID || isOutdatedJob(a.Restore, job))
 	}
 	kind, name := podstate.Workload(pod)
 	workload := api.Key{Resource: podstate.WorkloadResource(kind), Namespace: a.namespace, Name: name}
@@ -122,7 +122,8 @@ func isOutdatedJob(r *restorerecord.Restore, job *batchv1.Job) bool {
 		return c.Type != batchv1.JobSuspended && c.Status == corev1.ConditionTrue
 	}
 	usesData := slices.ContainsFunc(r.Names(), func(claim string) bool { return savedobjects.Uses(job, claim) })
-	if !usesData || slices.ContainsFunc(job.Status.Conditions, ended) || slices.ContainsFunc(r.Plan.Create, named("job/"+job.Name)) {
+	isOfPoint := slices.ContainsFunc(slices.Concat(r.Plan.Create, r.Plan.Returning()), named("job/"+job.Name))
+	if !usesData || slices.ContainsFunc(job.Status.Conditions, ended) || isOfPoint {
 		return false
 	}
 	if owner := metav1.GetControllerOf(job); owner != nil && owner.Kind == "CronJob" {

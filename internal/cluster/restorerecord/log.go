@@ -281,9 +281,7 @@ func (l *Log) Expire(snap *store.Snapshot, now time.Time) (changes []store.Chang
 			continue
 		}
 		l.Restores = slices.Delete(l.Restores, i, i+1)
-		for stored := range snap.Scan(replacedResource, r.ID, api.Key{}) {
-			changes = append(changes, store.Change{Op: store.Delete, Key: stored.Key})
-		}
+		changes = append(changes, DropReplaced(snap, r.ID)...)
 	}
 	return changes
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// replacedResource has the objects that restores have replaced, with the restore's ID as the namespace. Secrets are among them.
+// replacedResource has the objects that restores have replaced, with the restore's ID as the namespace. Package updatepoints keeps
+// its objects there too. Secrets are among them.
 const replacedResource = "replaced" + seal.Suffix
 
 // replaced is an object as it was before a restore.
@@ -22,20 +23,34 @@ type replaced struct {
 
 // KeepReplaced stores an object that a restore is about to change, unless an earlier attempt has done so.
 func KeepReplaced(ctx context.Context, st store.Store, restore string, key api.Key, obj api.Object) error {
-	encoded, err := obj.Marshal()
+	change, err := PutReplaced(restore, key, obj)
 	if err != nil {
 		return err
 	}
-	at := api.Key{Resource: replacedResource, Namespace: restore, Name: key.Resource + ":" + key.Name}
-	change, err := record.Put(at, replaced{Resource: key.Resource, Object: encoded}, store.Cond{Absent: true})
-	if err != nil {
-		return err
-	}
+	change.If = store.Cond{Absent: true}
 	_, err = st.Commit(ctx, store.Command{Changes: []store.Change{change}})
 	if _, exists := errors.AsType[*store.CompareError](err); exists {
 		return nil
 	}
 	return err
+}
+
+// PutReplaced returns the change that stores an object under an ID.
+func PutReplaced(id string, key api.Key, obj api.Object) (store.Change, error) {
+	encoded, err := obj.Marshal()
+	if err != nil {
+		return store.Change{}, err
+	}
+	at := api.Key{Resource: replacedResource, Namespace: id, Name: key.Resource + ":" + key.Name}
+	return record.Put(at, replaced{Resource: key.Resource, Object: encoded}, store.Cond{})
+}
+
+// DropReplaced returns the changes that remove the objects with an ID.
+func DropReplaced(snap *store.Snapshot, id string) (changes []store.Change) {
+	for stored := range snap.Scan(replacedResource, id, api.Key{}) {
+		changes = append(changes, store.Change{Op: store.Delete, Key: stored.Key})
+	}
+	return changes
 }
 
 // HasReplaced reports whether a restore has replaced objects.

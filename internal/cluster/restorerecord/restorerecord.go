@@ -48,7 +48,7 @@ type Plan struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// Source has the objects of a restore: a backup of the state, or what an earlier restore has replaced.
+// Source has the objects of a restore: a backup of the state, or what an earlier restore or an update has replaced.
 type Source struct {
 	Backup  string    `json:"backup,omitempty"`
 	Restore string    `json:"restore,omitempty"`

@@ -85,6 +85,7 @@ func derived(o *unstructured.Unstructured) bool {
 func unbind(o *unstructured.Unstructured) {
 	remove := func(path ...string) { unstructured.RemoveNestedField(o.Object, path...) }
 	remove("status")
+	remove("metadata", "annotations", stoppedForPoint)
 	for _, field := range []string{"uid", "resourceVersion", "ownerReferences", "deletionTimestamp"} {
 		remove("metadata", field)
 	}

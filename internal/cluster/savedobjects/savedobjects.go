@@ -51,7 +51,7 @@ func Select(kinds *api.Kinds, saved []api.Object) ([]Object, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !derived(fields) {
+		if !derived(fields) || IsServiceJob(obj) { // `compose start` would run an ended Job of the later version again
 			all = append(all, Object{Saved: obj, kind: kind, fields: fields})
 		}
 	}
@@ -185,6 +185,9 @@ func (o Object) Reverted(present api.Object) api.Object {
 	case *appsv1.Deployment, *appsv1.StatefulSet, *appsv1.DaemonSet, *batchv1.CronJob:
 		*TemplateOf(next) = *TemplateOf(saved.(api.Object))
 		keepNode(&TemplateOf(next).Spec, TemplateOf(present).Spec)
+	}
+	if IsService(o.Saved) && IsService(present) {
+		revertService(next, present, o.Saved.DeepCopyObject().(api.Object))
 	}
 	if equality.Semantic.DeepEqual(next, present) {
 		return nil

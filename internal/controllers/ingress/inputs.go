@@ -12,6 +12,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routecompiler/view"
@@ -81,7 +82,7 @@ func concerns(e store.Event, s *store.Snapshot) bool {
 	case definitions:
 		return strings.HasSuffix(key.Name, "."+gatewayv1.GroupName)
 	case view.Policies:
-		return strings.HasSuffix(key.Name, policySuffix)
+		return strings.HasSuffix(key.Name, projects.IngressPolicySuffix)
 	case gateways.Classes:
 		return e.Old == nil || e.New == nil
 	case "services":

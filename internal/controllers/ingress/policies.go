@@ -21,11 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-const (
-	// policySuffix follows the name of a Service in the name of the policy that admits ingressd to the Service's pods.
-	policySuffix = ".wherry-ingress"
-	reasonPolicy = "NetworkPolicyNotWritten"
-)
+const reasonPolicy = "NetworkPolicyNotWritten"
 
 // policyTasks admit ingressd to the ports of Compose services that Ingresses and routes name. A project's networks isolate its
 // pods, although its author has written no policy. All other ports stay closed to ingressd, which also serves other tenants.
@@ -33,7 +29,7 @@ func (c *controller) policyTasks(s *store.Snapshot, connections []ingresses.Conn
 	wanted := map[api.Key][]ingresses.Connection{}
 	for _, to := range connections {
 		if to.ToProject {
-			key := api.Key{Resource: view.Policies, Namespace: to.Service.Namespace, Name: to.Service.Name + policySuffix}
+			key := api.Key{Resource: view.Policies, Namespace: to.Service.Namespace, Name: to.Service.Name + projects.IngressPolicySuffix}
 			wanted[key] = append(wanted[key], to)
 		}
 	}
@@ -61,7 +57,7 @@ func (c *controller) policyTasks(s *store.Snapshot, connections []ingresses.Conn
 
 // isIngressPolicy reports whether the controller has created a policy. A user's copy has another name.
 func isIngressPolicy(r *api.Record) bool {
-	return strings.HasSuffix(r.Name, policySuffix) && r.Index.Labels[projects.IngressPolicyLabel] != ""
+	return strings.HasSuffix(r.Name, projects.IngressPolicySuffix) && r.Index.Labels[projects.IngressPolicyLabel] != ""
 }
 
 // policyTask returns the write for the connections to one Service, or nil if the policy is up to date or a user's.

@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/base/imagetag"
 )
 
@@ -34,8 +35,8 @@ var (
 // pass is one check of several workloads. It asks each question once.
 type pass struct {
 	*Checker
-	// tagsInUse has the versions of each repository, so that one list of tags serves all workloads.
-	tagsInUse map[source][]string
+	// tagsInUse has the versions of each repository, so that one list of tags serves all workloads of a node.
+	tagsInUse map[listing][]tagInUse
 	resolved  map[tagQuestion]tagAnswer
 	listed    map[listQuestion]listAnswer
 	// down has the registries that have not answered the current namespace.
@@ -56,8 +57,16 @@ type tagAnswer struct {
 	failure *failure
 }
 
-type listQuestion struct {
+// listing names the node, which knows its architecture and the dates of its images.
+type listing struct {
 	source
+	node string
+}
+
+type tagInUse struct{ tag, running string }
+
+type listQuestion struct {
+	listing
 	part int // of tagsInUse
 }
 
@@ -69,21 +78,32 @@ type listAnswer struct {
 func (c *Checker) newPass(list []*workload) *pass {
 	p := &pass{
 		Checker:   c,
-		tagsInUse: map[source][]string{},
+		tagsInUse: map[listing][]tagInUse{},
 		resolved:  map[tagQuestion]tagAnswer{},
 		listed:    map[listQuestion]listAnswer{},
 		down:      map[string]*failure{},
 	}
 	for _, w := range list {
 		id := w.credentials().id
+		pods := w.pods()
 		for _, c := range w.containers() {
-			s := source{c.image.repository, id}
-			if imagetag.IsVersion(c.image.tag) && !slices.Contains(p.tagsInUse[s], c.image.tag) {
-				p.tagsInUse[s] = append(p.tagsInUse[s], c.image.tag)
+			if places := p.instances(w, c, pods); imagetag.IsVersion(c.image.tag) && len(places) > 0 {
+				p.noteUse(c.image, id, places[0])
 			}
 		}
 	}
 	return p
+}
+
+// noteUse adds an instance of an image to tagsInUse, unless it is there, and returns its place.
+func (p *pass) noteUse(i image, credentials string, at instance) (listing, int) {
+	l := listing{source{i.repository, credentials}, at.node}
+	use := tagInUse{i.tag, at.running}
+	if !slices.Contains(p.tagsInUse[l], use) {
+		p.tagsInUse[l] = append(p.tagsInUse[l], use)
+		delete(p.listed, listQuestion{l, (len(p.tagsInUse[l]) - 1) / maxTagsPerQuestion}) // that answer lacks the tag
+	}
+	return l, slices.Index(p.tagsInUse[l], use)
 }
 
 // check checks workloads, which are ordered by namespace, and calls visit with each result.
@@ -267,20 +287,18 @@ func (p *pass) resolve(ctx context.Context, i image, tag string, creds credentia
 
 // findNewer looks for the successors of a container's tag. It may find some and also fail.
 func (p *pass) findNewer(ctx context.Context, f *finding, c container, creds credentials, at instance) *failure {
-	s := source{c.image.repository, creds.id}
-	inUse := p.tagsInUse[s]
-	q := listQuestion{source: s, part: slices.Index(inUse, c.image.tag) / maxTagsPerQuestion}
+	l, index := p.noteUse(c.image, creds.id, at)
+	q := listQuestion{listing: l, part: index / maxTagsPerQuestion}
 	answer, known := p.listed[q]
 	if !known {
 		a := account{c.image.registry, creds.id}
 		if failed := p.pacer.wait(ctx, a); failed != nil {
 			return failed
 		}
-		tags := inUse[q.part*maxTagsPerQuestion:]
-		request := &internalv1.FindNewerTagsRequest{
-			Repository:    s.repository,
-			DockerConfigs: creds.configs,
-			Tags:          tags[:min(len(tags), maxTagsPerQuestion)],
+		uses := p.tagsInUse[l][q.part*maxTagsPerQuestion:]
+		request := &internalv1.FindNewerTagsRequest{Repository: l.repository, DockerConfigs: creds.configs}
+		for _, use := range uses[:min(len(uses), maxTagsPerQuestion)] {
+			request.Tags = append(request.Tags, &internalv1.TagInUse{Tag: use.tag, Running: use.running})
 		}
 		resp, err := p.Nodes.ClientFor(at.node, at.namespace).FindNewerTags(ctx, request, grpc.MaxCallRecvMsgSize(maxAnswerBytes))
 		answer = listAnswer{resp, p.pacer.failureOf(ctx, a, at.node, resp.GetFailure(), err)}
@@ -288,9 +306,10 @@ func (p *pass) findNewer(ctx context.Context, f *finding, c container, creds cre
 			p.listed[q] = answer
 		}
 	}
-	valid := slices.DeleteFunc(slices.Clone(answer.GetTags()), func(tag string) bool { return !validTag.MatchString(tag) })
-	f.Newer = imagetag.Find(c.image.tag, valid)
-	if answer.GetTruncated() {
+	if i := index % maxTagsPerQuestion; i < len(answer.GetNewer()) {
+		f.Newer = imagetag.Find(c.image.tag, filter.Slice(answer.GetNewer()[i].GetTags(), validTag.MatchString))
+	}
+	if answer.failure == nil && answer.GetTruncated() {
 		return &failure{text: "the repository has too many tags to read them all, so newer versions may be missing"}
 	}
 	return answer.failure

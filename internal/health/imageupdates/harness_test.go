@@ -54,6 +54,8 @@ type testCluster struct {
 	// fault, if set, decides whether a question about a repository fails.
 	fault     func(ctx context.Context, repository string, configs [][]byte) *internalv1.RegistryFailure
 	pullError error
+	// makePoint stands for the making of a restore point.
+	makePoint func(context.Context) error
 	// write, if set, replaces the updater's write.
 	write     func(context.Context, api.Object) error
 	questions []string
@@ -76,7 +78,7 @@ func (c *testCluster) elect() {
 	c.stop()
 	ctx, cancel := context.WithCancel(c.Context())
 	c.checker = &Checker{Store: c.store, Nodes: c}
-	u := Updater{Checker: c.checker, Writer: c, Events: c, Log: slog.New(slog.NewTextHandler(c, nil))}
+	u := Updater{Checker: c.checker, Writer: c, Points: c, Events: c, Log: slog.New(slog.NewTextHandler(c, nil))}
 	var running sync.WaitGroup
 	running.Go(func() { _ = u.Run(ctx) })
 	c.stop = func() {
@@ -167,9 +169,11 @@ func (c *testCluster) FindNewerTags(
 ) (*internalv1.FindNewerTagsResponse, error) {
 	failure, tags := c.ask(ctx, "list", r.GetRepository(), r.GetDockerConfigs())
 	resp := &internalv1.FindNewerTagsResponse{Failure: failure}
+	all := &internalv1.NewerTags{}
+	resp.Newer = slices.Repeat([]*internalv1.NewerTags{all}, len(r.GetTags()))
 	for name := range tags {
 		if tag, ok := strings.CutPrefix(name, r.GetRepository()+":"); ok && failure == nil {
-			resp.Tags = append(resp.Tags, tag)
+			all.Tags = append(all.Tags, tag)
 		}
 	}
 	return resp, nil
@@ -258,9 +262,9 @@ func deployment(name, image string) *appsv1.Deployment {
 }
 
 // automatic returns a Deployment that has opted in.
-func automatic(name, image, largest string) *appsv1.Deployment {
+func automatic(name, image, value string) *appsv1.Deployment {
 	d := deployment(name, image)
-	d.Annotations[autoupdate.Range] = largest
+	d.Annotations[autoupdate.Follow] = value
 	d.Annotations[podspec.AutoRollback] = "true"
 	d.Annotations[rollback.RecordAnnotation] = rollback.Record{Current: "first"}.String()
 	return d

@@ -63,7 +63,7 @@ func (c *Checker) Check(ctx context.Context, namespace string, may Rights, send 
 	}
 	readOnly := 0
 	list := workloads(snap, namespace, func(r *api.Record) bool {
-		if may.Read(r.Key) && !may.Change(r.Key) {
+		if may.Read(r.Key) && !may.Change(r.Key) && workloadAt(snap, r.Key) != nil {
 			readOnly++
 		}
 		return may.Read(r.Key) && may.Change(r.Key)
@@ -173,10 +173,10 @@ func describe(w *workload, r result) []*wherryv1.ImageUpdate {
 		return nil
 	}
 	manager := w.manager()
-	var largest string
+	var follows string
 	var held map[string]string
 	if autoupdate.Requested(w) {
-		largest = clip(w.GetAnnotations()[autoupdate.Range])
+		follows = clip(w.GetAnnotations()[autoupdate.Follow])
 		held = planUpdate(w, r).held
 	}
 	var updates []*wherryv1.ImageUpdate
@@ -192,7 +192,7 @@ func describe(w *workload, r result) []*wherryv1.ImageUpdate {
 			Failure:    cmp.Or(f.Failure, f.Incomplete),
 			CheckTime:  prototime.Stamp(r.Checked),
 			Manager:    manager,
-			AutoUpdate: largest,
+			AutoUpdate: follows,
 			Held:       held[f.Container],
 		})
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/autoupdate"
 	"github.com/wherry-project/wherry/internal/api/projects"
-	"github.com/wherry-project/wherry/internal/base/imagetag"
 	"github.com/wherry-project/wherry/internal/cluster/manifests"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/store"
@@ -29,7 +28,7 @@ func (w *workload) manager() string {
 	case tool != "":
 		return tool
 	case w.GetLabels()[projects.ProjectLabel] != "":
-		return "wherry compose"
+		return byCompose
 	case w.GetAnnotations()[manifests.MemberAnnotation] != "":
 		return "the manifest folder"
 	default:
@@ -39,7 +38,7 @@ func (w *workload) manager() string {
 
 // obstacle says why Wherry must not change a workload that has opted in, or returns "".
 func (w *workload) obstacle() string {
-	if manager := w.manager(); manager != "" {
+	if manager := w.manager(); manager != "" && !w.isService() {
 		return "it is managed by " + manager + ", so make the change there"
 	}
 	protected, ok := rollback.Of(w.Object)
@@ -53,20 +52,21 @@ func (w *workload) obstacle() string {
 	if err != nil {
 		return "the Services of its namespace cannot be read"
 	}
-	if reason := protected.Unprotected(w.snap.Lookup, services); reason != "" {
+	// A service of a Compose project gets its protection with each update.
+	if reason := protected.Unprotected(w.snap.Lookup, services); reason != "" && !w.isService() {
 		return "a failed update would not be rolled back: " + reason
 	}
 	switch rollout := protected.Rollout(); {
 	case protected.Paused:
 		return "its rollout is paused"
 	case protected.Replicas == 0:
-		return "it is scaled to zero, so no pod would test the new image"
+		return "it is stopped or scaled to zero, so nothing would test the new image"
 	case rollout == rollback.InProgress:
 		return "its last rollout has not ended"
 	case rollout == rollback.Failed:
 		return "its last rollout has failed"
 	case w.available() < protected.Replicas:
-		return "not all of its pods are available"
+		return "not all of its containers are healthy"
 	default:
 		return ""
 	}
@@ -88,20 +88,20 @@ func (w *workload) available() int {
 // has been rolled back, whoever had set it.
 func (w *workload) history() []string {
 	var images []string
-	add := func(spec *corev1.PodSpec) {
-		for _, c := range slices.Concat(spec.Containers, spec.InitContainers) {
-			images = append(images, c.Image)
+	add := func(t *corev1.PodTemplateSpec) {
+		for _, c := range slices.Concat(t.Spec.Containers, t.Spec.InitContainers) {
+			images = append(images, projects.PinsOf(t.Annotations)[c.Image].Reference(c.Image))
 		}
 	}
 	for _, resource := range []string{replicaSets, "controllerrevisions.apps"} {
 		for r := range w.snap.OwnedBy(w.key.Namespace, string(w.GetUID()), resource) {
 			switch revision := w.snap.Lookup(r.Key).(type) {
 			case *appsv1.ReplicaSet:
-				add(&revision.Spec.Template.Spec)
+				add(&revision.Spec.Template)
 			case *appsv1.ControllerRevision:
 				var set appsv1.StatefulSet
 				if json.Unmarshal(revision.Data.Raw, &set) == nil {
-					add(&set.Spec.Template.Spec)
+					add(&set.Spec.Template)
 				}
 			}
 		}
@@ -112,24 +112,18 @@ func (w *workload) history() []string {
 // tried has images that a workload has had.
 type tried []string
 
-// has reports whether a successor of an image was tried. A new version counts by its tag, and a moved tag by its digest,
-// which may be unknown.
-func (t tried) has(current image, tag, digest string) bool {
+// has reports whether a digest in the repository of an image was tried.
+func (t tried) has(current image, digest string) bool {
 	return slices.ContainsFunc(t, func(text string) bool {
 		old, ok := parseImage(text)
-		if !ok || old.repository != current.repository {
-			return false
-		}
-		sameVersion := old.tag == tag && tag != current.tag
-		sameDigest := digest != "" && old.digest == digest
-		return sameVersion || sameDigest
+		return ok && old.repository == current.repository && old.digest == digest
 	})
 }
 
-// target is the next image of a container. The digest of a new version is not known yet.
+// target is the next image of a container. The tag stays.
 type target struct {
 	container
-	tag, digest string
+	digest string
 }
 
 // plan is the next automatic change of a workload.
@@ -137,15 +131,14 @@ type plan struct {
 	targets []target
 	// pins means that the targets are the running images, named by their digests. The update follows.
 	pins bool
-	// held says for each outdated container without an update why it gets none.
-	held  map[string]string
-	tried tried
+	// held says for each container whose tag has moved why it gets no update.
+	held map[string]string
 }
 
 // planUpdate returns the plan for a workload that has opted in. It ignores the window.
 func planUpdate(w *workload, r result) plan {
-	p := plan{held: map[string]string{}, tried: slices.Concat(r.Tried, w.history())}
-	policy, _ := autoupdate.Of(w) // obstacle reports the errors
+	p := plan{held: map[string]string{}}
+	old := tried(slices.Concat(r.Tried, w.history()))
 	obstacle := cmp.Or(w.obstacle(), r.Postponed)
 	var pins []target
 	for _, c := range w.containers() {
@@ -155,20 +148,23 @@ func planUpdate(w *workload, r result) plan {
 		}
 		f := r.Findings[i]
 		obstacle = cmp.Or(obstacle, rollbackObstacle(c, f, r.Tried))
-		if f.Moved != nil && c.image.digest == "" {
-			pins = append(pins, target{container: c, tag: c.image.tag, digest: f.Moved.From})
+		if f.Moved == nil {
+			continue
 		}
-		if next, reason := choose(c, f, policy.Largest, p.tried); reason == "" {
-			p.targets = append(p.targets, next)
-		} else if f.outdated() {
-			p.held[c.name] = reason
+		if !c.pinned {
+			pins = append(pins, target{container: c, digest: f.Moved.From})
+		}
+		if old.has(c.image, f.Moved.To) {
+			p.held[c.name] = "the new digest of " + c.image.tag + " was rolled back, and is not tried again"
+		} else {
+			p.targets = append(p.targets, target{container: c, digest: f.Moved.To})
 		}
 	}
 	switch {
 	case obstacle != "":
 		p.targets = nil
 		for _, f := range r.Findings {
-			if f.outdated() {
+			if f.Moved != nil {
 				p.held[f.Container] = obstacle
 			}
 		}
@@ -184,7 +180,7 @@ func planUpdate(w *workload, r result) plan {
 func rollbackObstacle(c container, f finding, set []string) string {
 	const remedy = "; add the running image's digest to its name"
 	switch {
-	case c.image.digest != "":
+	case c.pinned:
 		return ""
 	case f.Failure != "":
 		return fmt.Sprintf("the tag of container %s could not be checked, so a rollback might not find the old image", c.name)
@@ -192,46 +188,11 @@ func rollbackObstacle(c container, f finding, set []string) string {
 		return ""
 	case f.Moved.From == "":
 		return fmt.Sprintf("the tag of container %s has moved, and the old digest is unknown", c.name) + remedy
-	case slices.Contains(set, c.image.with(c.image.tag, f.Moved.From)):
+	case slices.Contains(set, c.image.with(f.Moved.From)):
 		return fmt.Sprintf("the tag of container %s has moved, and its pinning was undone", c.name) + remedy
 	default:
 		return ""
 	}
-}
-
-// choose returns the newest successor within the range that has not been tried, or why there is none.
-func choose(c container, f finding, largest imagetag.Step, old tried) (target, string) {
-	type candidate struct {
-		step imagetag.Step
-		target
-	}
-	candidates := []candidate{
-		{imagetag.Major, target{container: c, tag: f.Major}},
-		{imagetag.Minor, target{container: c, tag: f.Minor}},
-		{imagetag.Patch, target{container: c, tag: f.Patch}},
-	}
-	if f.Moved != nil {
-		candidates = append(candidates, candidate{imagetag.Digest, target{container: c, tag: c.image.tag, digest: f.Moved.To}})
-	}
-	reason := "the newer version is outside the range in " + autoupdate.Range
-	for _, next := range candidates {
-		switch {
-		case next.tag == "" || next.step > largest:
-		case old.has(c.image, next.tag, next.digest):
-			reason = rolledBack(next.target)
-		default:
-			return next.target, ""
-		}
-	}
-	return target{}, reason
-}
-
-func rolledBack(t target) string {
-	name := t.tag
-	if t.tag == t.image.tag {
-		name = "the new digest of " + t.tag
-	}
-	return name + " was rolled back, and is not tried again"
 }
 
 // withImages returns a copy of the workload's object in which containers, by name, have other images.

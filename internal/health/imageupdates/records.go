@@ -32,6 +32,8 @@ type state struct {
 	Checking bool `json:"checking,omitempty"`
 	// Current is the automatic update in progress, or nil.
 	Current *attempt `json:"current,omitempty"`
+	// Stopped has the services that are being stopped for a restore point, and must start again.
+	Stopped []stopped `json:"stopped,omitempty"`
 	// LastNamespace has had the last turn.
 	LastNamespace string `json:"lastNamespace,omitempty"`
 }
@@ -80,9 +82,9 @@ type move struct {
 	ImageID string `json:"imageID"`
 }
 
-func (f finding) outdated() bool { return f.Moved != nil || f.Newer != imagetag.Newer{} }
-
-func (f finding) reportable() bool { return f.outdated() || f.Failure != "" || f.Incomplete != "" }
+func (f finding) reportable() bool {
+	return f.Moved != nil || f.Newer != imagetag.Newer{} || f.Failure != "" || f.Incomplete != ""
+}
 
 func resultKey(uid types.UID) api.Key { return api.Key{Resource: results, Name: string(uid)} }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/gen/internalv1"
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
@@ -121,7 +122,6 @@ func (p postponement) Error() string { return string(p) }
 func (u Updater) prepare(ctx context.Context, w *workload, p plan) (map[string]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
 	defer cancel()
-	questions := u.newPass(nil)
 	creds := w.credentials()
 	pods := w.pods()
 	images := map[string]string{}
@@ -131,23 +131,12 @@ func (u Updater) prepare(ctx context.Context, w *workload, p plan) (map[string]s
 			return nil, postponement("no node of the workload is connected")
 		}
 		at := places[0]
-		at.running = ""
-		if t.digest == "" {
-			answer := questions.resolve(ctx, t.image, t.tag, creds, at)
-			if answer.failure != nil {
-				return nil, postponement(fmt.Sprintf("the tag %s cannot be resolved: %s", t.tag, answer.failure.text))
-			}
-			t.digest = answer.GetDigest()
-			if p.tried.has(t.image, t.tag, t.digest) {
-				return nil, postponement("under another tag, " + rolledBack(t))
-			}
-		}
 		if err := u.confirm(ctx, w, t, p.pins, at.node); err != nil {
 			return nil, err
 		}
-		images[t.name] = t.image.with(t.tag, t.digest)
+		images[t.name] = t.image.with(t.digest)
 		if err := u.pull(ctx, at, images[t.name], t.policy, creds); err != nil {
-			return nil, postponement(fmt.Sprintf("the image with the tag %s cannot be pulled: %v", t.tag, err))
+			return nil, postponement(fmt.Sprintf("the image with the tag %s cannot be pulled: %v", t.image.tag, err))
 		}
 	}
 	return images, nil
@@ -161,7 +150,7 @@ func (u Updater) confirm(ctx context.Context, w *workload, t target, pin bool, f
 	if len(others) == 0 || w.boundToOneNode() {
 		return nil
 	}
-	name := t.tag
+	name := t.image.tag
 	if pin { // the tag has left the digest
 		name += "@" + t.digest
 	}
@@ -169,10 +158,10 @@ func (u Updater) confirm(ctx context.Context, w *workload, t target, pin bool, f
 		answer := u.newPass(nil).resolve(ctx, t.image, name, w.credentials(), instance{node: node, namespace: w.key.Namespace})
 		switch {
 		case answer.failure != nil:
-			return postponement(fmt.Sprintf("node %s cannot confirm the digest of %s: %s", node, t.tag, answer.failure.text))
+			return postponement(fmt.Sprintf("node %s cannot confirm the digest of %s: %s", node, t.image.tag, answer.failure.text))
 		case answer.GetDigest() != t.digest:
 			return postponement(fmt.Sprintf("node %s gets another digest for %s than was reported; compare the nodes' mirrors",
-				node, t.tag))
+				node, t.image.tag))
 		}
 	}
 	return nil
@@ -225,14 +214,22 @@ func (u Updater) apply(ctx context.Context, before *workload, r result, p plan, 
 	if !w.stillWants(r, p) {
 		return nil
 	}
+	if w.isService() {
+		return u.updateService(ctx, w, images)
+	}
+	return u.write(ctx, w, w.withImages(images), images, p.pins)
+}
+
+// write records an update, and then stores next, which is the workload with the images.
+func (u Updater) write(ctx context.Context, w *workload, next api.Object, images map[string]string, pins bool) error {
 	names := slices.Compact(slices.Sorted(maps.Values(images)))
 	a := &attempt{Workload: w.key, UID: w.GetUID(), Generation: w.GetGeneration(), Images: names, Since: time.Now()}
 	if err := u.changeState(ctx, func(s *state) { s.Current = a }); err != nil {
 		return err
 	}
-	_, err = u.Writer.Update(ctx, w.withImages(images))
+	_, err := u.Writer.Update(ctx, next)
 	switch {
-	case err == nil && p.pins:
+	case err == nil && pins:
 		u.Events.Event(w.Object, corev1.EventTypeNormal, "ImagePinned",
 			"Pinned the running images before an update, so that a rollback returns to them: "+strings.Join(names, ", "))
 		return nil

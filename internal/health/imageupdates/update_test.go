@@ -21,19 +21,23 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/manifests"
 )
 
-func TestRange(t *testing.T) {
-	for largest, want := range map[string]string{
-		"digest": "r.test/app:1.2.3", "patch": pinned("app:1.2.5"), "minor": pinned("app:1.4.0"), "major": pinned("app:2.0.1"),
-	} {
-		t.Run(largest, func(t *testing.T) {
+// following returns a Deployment that has opted in, and names the first digest of app:1.
+func following(name string) *appsv1.Deployment {
+	return automatic(name, strings.TrimPrefix(pinned("app:1"), "r.test/"), "digest")
+}
+
+func TestOtherTagsAreOnlyReported(t *testing.T) {
+	for _, value := range []string{"digest", "patch", "minor", "major"} {
+		t.Run(value, func(t *testing.T) {
 			inCluster(t, func(c *testCluster) {
 				c.push("app:1.2.3", "app:1.2.4", "app:1.2.5", "app:1.4.0", "app:2.0.1", "other:1")
 				c.complete(deployment("a/other", "other:1"))
-				c.complete(automatic("a/web", "app:1.2.3", largest))
+				c.complete(automatic("a/web", "app:1.2.3", value))
 				if asked := strings.Join(c.pass(time.Minute), ","); strings.Contains(asked, "other") {
 					c.Errorf("questions %q, want none about a workload without the annotation", asked)
 				}
-				c.expectImage("a/web", want)
+				c.expectImage("a/web", "r.test/app:1.2.3")
+				c.expect("findings", c.stored(), "web/main; patch 1.2.5, minor 1.4.0, major 2.0.1")
 			})
 		})
 	}
@@ -79,8 +83,8 @@ func TestRestartSinceTheCheckIsNotUndone(t *testing.T) {
 
 func TestRolledBackVersionIsLeftAlone(t *testing.T) {
 	inCluster(t, func(c *testCluster) {
-		c.push("app:1.0.0", "app:1.1.0")
-		c.complete(automatic("a/web", "app:1.0.0", "minor"))
+		c.push("app:1=2")
+		c.complete(following("a/web"))
 		c.locked(func() {
 			c.write = func(_ context.Context, obj api.Object) error { // the leader learns nothing of its write
 				c.edit(obj)
@@ -88,36 +92,35 @@ func TestRolledBackVersionIsLeftAlone(t *testing.T) {
 			}
 		})
 		c.pass(3 * time.Second)
-		c.expectImage("a/web", pinned("app:1.1.0"))
+		c.expectImage("a/web", pinned("app:1=2"))
 		c.stop()
 		c.write = nil
-		c.rollBack("a/web", "r.test/app:1.0.0")
-		c.push("app:1.1.0=rebuilt")
+		c.rollBack("a/web", pinned("app:1"))
 		c.elect()
 		c.pass(3 * day)
-		c.expectImage("a/web", "r.test/app:1.0.0")
-		c.expect("findings", c.stored(), "web/main; minor 1.1.0; 1.1.0 was rolled back, and is not tried again")
-		c.push("app:1.0.1")
+		c.expectImage("a/web", pinned("app:1"))
+		c.expect("findings", c.stored(), "web/main; new digest; the new digest of 1 was rolled back, and is not tried again")
+		c.push("app:1=3")
 		c.pass(day)
-		c.expectImage("a/web", pinned("app:1.0.1"))
+		c.expectImage("a/web", pinned("app:1=3"))
 	})
 }
 
 func TestVersionThatAPersonRolledBackIsLeftAlone(t *testing.T) {
 	meta := metav1.ObjectMeta{Namespace: "a", Name: "old", OwnerReferences: []metav1.OwnerReference{{UID: "Deployment.a.web"}}}
-	patch := `{"spec":{"template":{"$patch":"replace","spec":{"containers":[{"image":"r.test/app:2"}]}}}}`
-	template := deployment("", "app:2").Spec.Template
+	patch := `{"spec":{"template":{"$patch":"replace","spec":{"containers":[{"image":"` + pinned("app:1=2") + `"}]}}}}`
+	template := deployment("", "app:1@"+digestOf("app:12")).Spec.Template
 	for name, revision := range map[string]api.Object{
 		"ReplicaSet":         &appsv1.ReplicaSet{ObjectMeta: meta, Spec: appsv1.ReplicaSetSpec{Template: template}},
 		"ControllerRevision": &appsv1.ControllerRevision{ObjectMeta: meta, Data: runtime.RawExtension{Raw: []byte(patch)}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, func(c *testCluster) {
-				c.push("app:1", "app:2")
+				c.push("app:1=2")
 				c.put(revision)
-				c.complete(automatic("a/web", "app:1", "major"))
+				c.complete(following("a/web"))
 				c.pass(time.Hour)
-				c.expect("findings", c.stored(), "web/main; major 2; 2 was rolled back, and is not tried again")
+				c.expect("findings", c.stored(), "web/main; new digest; the new digest of 1 was rolled back, and is not tried again")
 			})
 		})
 	}
@@ -125,9 +128,9 @@ func TestVersionThatAPersonRolledBackIsLeftAlone(t *testing.T) {
 
 func TestOneAtATime(t *testing.T) {
 	inCluster(t, func(c *testCluster) {
-		c.push("app:1", "app:2")
+		c.push("app:1=2")
 		for _, name := range []string{"a/one", "a/two", "b/three"} {
-			c.complete(automatic(name, "app:1", "major"))
+			c.complete(following(name))
 		}
 		c.pass(10 * time.Minute)
 		c.elect()
@@ -143,15 +146,15 @@ func TestOneAtATime(t *testing.T) {
 
 func TestWindow(t *testing.T) {
 	inCluster(t, func(c *testCluster) {
-		c.push("app:1", "app:2")
-		d := automatic("a/web", "app:1", "major")
+		c.push("app:1=2")
+		d := following("a/web")
 		d.Annotations[autoupdate.Window] = "CRON_TZ=Asia/Tokyo 0 13 * * * for 1h" // four hours after the start
 		c.complete(d)
 		c.pass(4*time.Hour - time.Minute)
-		c.expectImage("a/web", "r.test/app:1")
-		c.push("app:3")
+		c.expectImage("a/web", pinned("app:1"))
+		c.push("app:1=3")
 		c.pass(3 * time.Minute)
-		c.expectImage("a/web", pinned("app:3"))
+		c.expectImage("a/web", pinned("app:1=3"))
 	})
 }
 
@@ -161,21 +164,21 @@ func TestFailedPreparationWaitsForTheNextCheck(t *testing.T) {
 		name, want string
 		fail       func(*testCluster)
 	}{
-		{"pull", "the image with the tag 2 cannot be pulled: no space", func(c *testCluster) { c.pullError = errors.New("no space") }},
+		{"pull", "the image with the tag 1 cannot be pulled: no space", func(c *testCluster) { c.pullError = errors.New("no space") }},
 		{"write", "the workload cannot be changed: a policy says no", func(c *testCluster) { c.write = refuse }},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			inCluster(t, func(c *testCluster) {
-				c.push("app:1", "app:2")
+				c.push("app:1=2")
 				tt.fail(c)
-				c.complete(automatic("a/web", "app:1", "major"))
+				c.complete(following("a/web"))
 				c.pass(time.Minute)
 				c.expect("questions", c.pass(23*time.Hour))
-				c.expect("findings", c.stored(), "web/main; major 2; "+tt.want)
+				c.expect("findings", c.stored(), "web/main; new digest; "+tt.want)
 				c.locked(func() { c.pullError, c.write = nil, nil })
 				c.pass(2 * time.Hour)
-				c.expectImage("a/web", pinned("app:2"))
+				c.expectImage("a/web", pinned("app:1=2"))
 			})
 		})
 	}
@@ -188,9 +191,9 @@ func TestSecondNodeConfirmsTheDigest(t *testing.T) {
 		second []string
 		want   string
 	}{
-		{"same digest", "app:2", []string{"app:2"}, pinned("app:2")},
-		{"another digest", "app:2=forged", []string{"app:2"}, "r.test/app:1"},
-		{"no such tag", "app:2=forged", nil, "r.test/app:1"},
+		{"same digest", "app:1=new", []string{"app:1=new"}, pinned("app:1=new")},
+		{"another digest", "app:1=forged", []string{"app:1=new"}, pinned("app:1")},
+		{"no such tag", "app:1=forged", nil, pinned("app:1")},
 		{"pin that the registry has", "app:1=new", []string{"app:1"}, pinned("app:1")},
 		{"pin that the registry lacks", "app:1=new", []string{"app:1=new"}, "r.test/app:1"},
 	}
@@ -201,7 +204,11 @@ func TestSecondNodeConfirmsTheDigest(t *testing.T) {
 				c.second.push(tt.second...)
 				c.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}})
 				c.push("app:1")
-				c.complete(automatic("a/web", "app:1", "major"))
+				d := following("a/web")
+				if strings.HasPrefix(tt.name, "pin") {
+					d = automatic("a/web", "app:1", "digest")
+				}
+				c.complete(d)
 				c.locked(func() { c.tags["r.test/app:former"] = "app:1" }) // the first node still finds the old digest
 				c.push(tt.moved)
 				c.pass(time.Hour)
@@ -242,7 +249,7 @@ func TestHeldWorkloadsAreReportedAndNeverChanged(t *testing.T) {
 			}
 		}, "by an operator"},
 		{"another program", label(map[string]string{managedByLabel: "robot"}), "by robot"},
-		{"Compose", label(map[string]string{projects.ProjectLabel: "x"}), "by wherry compose"},
+		{"Compose, in no project", label(map[string]string{projects.ProjectLabel: "x"}), "by wherry compose"},
 		{"manifest folder", annotate(manifests.MemberAnnotation, "c1"), "by the manifest folder"},
 		{"no rollback", annotate(podspec.AutoRollback, "false"), unprotected},
 		{"no probe", func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].ReadinessProbe = nil }, "readiness probe"},
@@ -259,14 +266,14 @@ func TestHeldWorkloadsAreReportedAndNeverChanged(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			inCluster(t, func(c *testCluster) {
-				c.push("app:1", "app:2")
-				d := automatic("a/web", "app:1", "major")
+				c.push("app:1=2")
+				d := following("a/web")
 				tt.edit(d)
 				c.setDaily("true")
 				c.complete(d)
 				c.pass(time.Hour)
-				c.expectImage("a/web", "r.test/app:1")
-				if got := c.stored(); len(got) == 0 || !strings.Contains(got[0], "major 2") || !strings.Contains(got[0], tt.want) {
+				c.expectImage("a/web", pinned("app:1"))
+				if got := c.stored(); len(got) == 0 || !strings.Contains(got[0], "new digest") || !strings.Contains(got[0], tt.want) {
 					c.Errorf("findings %q, want the new version and %q", got, tt.want)
 				}
 			})
@@ -276,10 +283,11 @@ func TestHeldWorkloadsAreReportedAndNeverChanged(t *testing.T) {
 
 func TestImageWith(t *testing.T) {
 	for text, want := range map[string]string{
-		"nginx": "nginx:2@D", "host:5000/app": "host:5000/app:2@D", "host:5000/app:1@" + digestOf(""): "host:5000/app:2@D",
+		"nginx": "nginx:latest@D", "host:5000/app": "host:5000/app:latest@D",
+		"host:5000/app:1@" + digestOf(""): "host:5000/app:1@D",
 	} {
-		if i, ok := parseImage(text); !ok || i.with("2", "D") != want {
-			t.Errorf("%s becomes %s, want %s", text, i.with("2", "D"), want)
+		if i, ok := parseImage(text); !ok || i.with("D") != want {
+			t.Errorf("%s becomes %s, want %s", text, i.with("D"), want)
 		}
 	}
 }

@@ -40,6 +40,7 @@ type Recorder interface {
 type Updater struct {
 	*Checker
 	Writer Writer
+	Points Points
 	Events Recorder
 	Log    *slog.Logger
 }
@@ -105,6 +106,9 @@ func (u Updater) awaitChange(ctx context.Context, since *store.Snapshot) {
 func (u Updater) step(ctx context.Context, snap *store.Snapshot) (inUse bool, err error) {
 	s, revision, err := record.Read[state](snap, stateKey)
 	if err != nil {
+		return true, err
+	}
+	if err := u.resume(ctx, s.Stopped); err != nil { // after a failure, or for a former leader
 		return true, err
 	}
 	stored, err := storedResults(snap)
@@ -217,6 +221,6 @@ func (u Updater) checkAndSave(ctx context.Context, list []*workload) error {
 
 // mayBegin reports whether a workload has opted in, and its window is open.
 func (w *workload) mayBegin() bool {
-	policy, errs := autoupdate.Of(w)
-	return autoupdate.Requested(w) && len(errs) == 0 && policy.Open(time.Now())
+	policy, _ := autoupdate.Of(w) // obstacle reports the errors
+	return policy.Enabled && policy.Open(time.Now())
 }

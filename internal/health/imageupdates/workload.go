@@ -15,6 +15,8 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/autoupdate"
+	"github.com/wherry-project/wherry/internal/api/projects"
+	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -24,11 +26,12 @@ const (
 	statefulSets = "statefulsets.apps"
 	daemonSets   = "daemonsets.apps"
 	cronJobs     = "cronjobs.batch"
+	jobs         = "jobs.batch"
 	replicaSets  = "replicasets.apps"
 )
 
 // resources lists the kinds of workloads that are checked.
-var resources = []string{deployments, statefulSets, daemonSets, cronJobs}
+var resources = []string{deployments, statefulSets, daemonSets, cronJobs, jobs}
 
 const (
 	// maxContainers limits the containers of a workload that are checked, and so the size of its record.
@@ -68,6 +71,11 @@ func templateOf(obj api.Object) (string, *corev1.PodSpec) {
 		return "StatefulSet", &o.Spec.Template.Spec
 	case *appsv1.DaemonSet:
 		return "DaemonSet", &o.Spec.Template.Spec
+	case *batchv1.Job:
+		if o.Labels[projects.ProjectLabel] == "" { // only a Compose service runs its Job again
+			return "", nil
+		}
+		return "Job", &o.Spec.Template.Spec
 	case *batchv1.CronJob:
 		return "CronJob", &o.Spec.JobTemplate.Spec.Template.Spec
 	default:
@@ -104,7 +112,7 @@ func optedIn(snap *store.Snapshot) []*workload {
 
 // mayOptIn reports whether a record, which may be nil, has the annotation's name anywhere.
 func mayOptIn(r *api.Record) bool {
-	return r != nil && bytes.Contains(r.Bytes, []byte(autoupdate.Range))
+	return r != nil && bytes.Contains(r.Bytes, []byte(autoupdate.Follow))
 }
 
 // image is the name of an image with a tag.
@@ -131,10 +139,10 @@ func parseImage(text string) (image, bool) {
 	return i, i.tag != ""
 }
 
-// with returns the name with another tag and digest, and with the repository as the user has written it.
-func (i image) with(tag, digest string) string {
+// with returns the name with another digest, and with the repository as the user has written it.
+func (i image) with(digest string) string {
 	name, _, _ := strings.Cut(i.text, "@")
-	return strings.TrimSuffix(name, ":"+i.tag) + ":" + tag + "@" + digest
+	return strings.TrimSuffix(name, ":"+i.tag) + ":" + i.tag + "@" + digest
 }
 
 // container is a container whose image can have a successor.
@@ -142,14 +150,18 @@ type container struct {
 	name   string
 	image  image
 	policy corev1.PullPolicy
+	// pinned means that the template stays with its image when the tag moves.
+	pinned bool
 }
 
 func (w *workload) containers() []container {
 	var all []container
+	pins := projects.PinsOf(savedobjects.TemplateOf(w.Object).Annotations)
 	for _, c := range slices.Concat(w.spec.Containers, w.spec.InitContainers) {
 		pulled := c.ImagePullPolicy != corev1.PullNever && c.Image != routing.Image
 		if i, ok := parseImage(c.Image); ok && pulled && len(all) < maxContainers {
-			all = append(all, container{name: c.Name, image: i, policy: c.ImagePullPolicy})
+			pinned := i.digest != "" || pins[c.Image].ID != ""
+			all = append(all, container{name: c.Name, image: i, policy: c.ImagePullPolicy, pinned: pinned})
 		}
 	}
 	return all
@@ -157,14 +169,14 @@ func (w *workload) containers() []container {
 
 // fingerprint changes with the images and the annotations that a check depends on.
 func (w *workload) fingerprint() string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q %v", w.GetAnnotations()[autoupdate.Range], w.containers()))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %v", w.GetAnnotations()[autoupdate.Follow], w.containers()))
 	return fmt.Sprintf("%x", sum[:8])
 }
 
 // pods returns the workload's pods that have a node.
 func (w *workload) pods() []*corev1.Pod {
 	owners := []string{string(w.GetUID())}
-	for _, resource := range []string{replicaSets, "jobs.batch"} {
+	for _, resource := range []string{replicaSets, jobs} {
 		for r := range w.snap.OwnedBy(w.key.Namespace, string(w.GetUID()), resource) {
 			owners = append(owners, r.UID)
 		}

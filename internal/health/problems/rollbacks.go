@@ -6,7 +6,9 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/autoupdate"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/cluster/updatepoints"
 	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
@@ -40,6 +42,8 @@ func checkRecord(s *search, key api.Key, workload api.Object) {
 		if runsOverdue && u.Obstacle != "" {
 			reportFailedUpdate(s, w, r, u.Obstacle, true)
 		}
+	case hasReportableFailure(r) && autoupdate.Requested(w) && s.part(key).project != nil:
+		reportServiceRolledBack(s, key, r)
 	case hasReportableFailure(r):
 		reportRolledBack(s, key, r)
 	case canUndoLastUpdate(r) && s.recent(r.Last.Since, blameUpdateFor):
@@ -158,4 +162,26 @@ func rolledBackAdvice(s *search, key api.Key, r rollback.Record) (string, *remed
 		return keep, s.changingOr(key, inSource+" to try again", undo)
 	}
 	return correct + "To try that revision again", forget
+}
+
+// reportServiceRolledBack reports the failed automatic update of a Compose service.
+func reportServiceRolledBack(s *search, key api.Key, r rollback.Record) {
+	f := s.add(&Finding{
+		Key:    key,
+		Aspect: aspectRollback,
+		Reason: "RolledBack",
+		Cause:  "the new image of its tag has not come up, so the former image has returned",
+	})
+	up := composeCommand(s.part(key).project).With("up -d")
+	f.suggest("The tag's next image is tried by itself. To end this report, run in the project's directory", up)
+	if r.Data {
+		f.Cause += " with its data"
+		return
+	}
+	if log, err := updatepoints.Load(s.snap, key.Namespace); err == nil && log.Latest(key.Name) != "" {
+		f.Cause += ", on the data that the new version has left"
+		restore := remedy.Wherry(key.Namespace, "restore --to %s", remedy.Word(log.Latest(key.Name))) // with the data of its dependencies
+		s.restores[restore.String()] = Restore{Subject: api.Key{Namespace: key.Namespace}, Point: log.Latest(key.Name)}
+		f.suggest("If it works, end this report by "+up.Inline()+". To return to the data from before the update", restore)
+	}
 }

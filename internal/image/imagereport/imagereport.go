@@ -25,15 +25,15 @@ func Newer(u *wherryv1.ImageUpdate) string {
 	return strings.Join(parts, ", ")
 }
 
-// Handling says who updates a container, such as "automatic (patch)".
+// Handling says who updates a container, such as "by hand".
 func Handling(u *wherryv1.ImageUpdate) string {
 	switch {
+	case u.GetAutoUpdate() != "" && u.GetDigest() != "" && u.GetHeld() == "":
+		return "automatic (" + u.GetAutoUpdate() + ")"
 	case u.GetManager() != "":
 		return "through " + u.GetManager()
 	case u.GetHeld() != "":
 		return "held"
-	case u.GetAutoUpdate() != "":
-		return "automatic (" + u.GetAutoUpdate() + ")"
 	default:
 		return "by hand"
 	}

@@ -14,9 +14,9 @@ func TestWording(t *testing.T) {
 		update *wherryv1.ImageUpdate
 		want   string
 	}{
-		{&wherryv1.ImageUpdate{Workload: web, Image: "app:1@sha256:0123456789abcdef", Digest: "d", Major: "2", AutoUpdate: "major"},
-			"app:1@sha256:0123456789ab|new digest, major 2|automatic (major)"},
-		{&wherryv1.ImageUpdate{Workload: web, Image: "app:1.0", Minor: "1.1", AutoUpdate: "patch", Held: "why"}, "app:1.0|minor 1.1|held"},
+		{&wherryv1.ImageUpdate{Workload: web, Image: "app:1@sha256:0123456789abcdef", Digest: "d", Major: "2", AutoUpdate: "digest"},
+			"app:1@sha256:0123456789ab|new digest, major 2|automatic (digest)"},
+		{&wherryv1.ImageUpdate{Workload: web, Image: "app:1.0", Minor: "1.1", AutoUpdate: "digest", Held: "why"}, "app:1.0|minor 1.1|held"},
 		{&wherryv1.ImageUpdate{Workload: db, Image: "db:1.0.0", Patch: "1.0.1", Manager: "Flux"}, "db:1.0.0|patch 1.0.1|through Flux"},
 		{&wherryv1.ImageUpdate{Workload: db, Image: "x", Failure: "why"}, "x||by hand"},
 	}

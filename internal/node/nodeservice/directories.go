@@ -2,11 +2,13 @@ package nodeservice
 
 import (
 	"context"
+	"errors"
 	"strings"
 
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/volumes/inplace"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
 )
@@ -47,4 +49,26 @@ func (v Volumes) formerDirectories() (reports []points.Report) {
 		reports = append(reports, r)
 	}
 	return reports
+}
+
+// CopyDirectory implements internalv1.NodeServer.
+func (v Volumes) CopyDirectory(ctx context.Context, r *internalv1.CopyDirectoryRequest) (*internalv1.CopyDirectoryResponse, error) {
+	if err := podspec.CheckDirectory(r.GetPath()); err != nil {
+		return nil, apierr.BadField("path", "%v", err)
+	}
+	if !r.GetValidateOnly() {
+		return &internalv1.CopyDirectoryResponse{}, v.Directories.Copy(ctx, r.GetId(), r.GetPath(), r.GetStamp())
+	}
+	err := v.Directories.CheckCopy(ctx, r.GetPath())
+	if obstacle, leftOut := errors.AsType[inplace.NoCopyError](err); leftOut {
+		return &internalv1.CopyDirectoryResponse{Obstacle: strings.ToValidUTF8(obstacle.Error(), "?")}, nil
+	}
+	return &internalv1.CopyDirectoryResponse{}, err
+}
+
+// ExpireDirectoryCopy implements internalv1.NodeServer.
+func (v Volumes) ExpireDirectoryCopy(
+	ctx context.Context, r *internalv1.ExpireDirectoryCopyRequest,
+) (*internalv1.ExpireDirectoryCopyResponse, error) {
+	return &internalv1.ExpireDirectoryCopyResponse{}, v.Directories.ExpireCopy(ctx, r.GetId())
 }

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/base/imagetag"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
@@ -17,7 +17,7 @@ import (
 const (
 	// The time limits of the two questions to a registry.
 	resolveTagTimeout = time.Minute
-	listTagsTimeout   = 2 * time.Minute
+	listTagsTimeout   = 8 * time.Minute
 )
 
 // ResolveTag implements internalv1.NodeServer.
@@ -35,19 +35,22 @@ func (s Images) ResolveTag(ctx context.Context, r *internalv1.ResolveTagRequest)
 func (s Images) FindNewerTags(ctx context.Context, r *internalv1.FindNewerTagsRequest) (*internalv1.FindNewerTagsResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, listTagsTimeout)
 	defer cancel()
-	newest := map[string][]string{}
-	visit := func(page []string) {
-		for _, tag := range r.GetTags() {
-			newest[tag] = imagetag.Find(tag, slices.Concat(newest[tag], page)).Tags()
-		}
-	}
-	truncated, err := s.Store.ListTags(ctx, r.GetRepository(), visit, wellFormedLogins(r.GetDockerConfigs())...)
+	logins := wellFormedLogins(r.GetDockerConfigs())
+	var versions []string
+	visit := func(page []string) { versions = append(versions, filter.Slice(page, imagetag.IsVersion)...) }
+	truncated, err := s.Store.ListTags(ctx, r.GetRepository(), visit, logins...)
 	if err != nil {
 		return &internalv1.FindNewerTagsResponse{Failure: registryFailure(err)}, nil
 	}
 	out := &internalv1.FindNewerTagsResponse{Truncated: truncated}
-	for _, tag := range r.GetTags() {
-		out.Tags = append(out.Tags, newest[tag]...)
+	for _, use := range r.GetTags() {
+		newer, truncated, err := s.Store.NewerTags(ctx, r.GetRepository()+":"+use.GetTag(), use.GetRunning(), versions, logins...)
+		out.Newer = append(out.Newer, &internalv1.NewerTags{Tags: newer})
+		out.Truncated = out.Truncated || truncated
+		if err != nil {
+			out.Failure = registryFailure(err)
+			break
+		}
 	}
 	return out, nil
 }

@@ -12,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/messages"
@@ -57,14 +58,14 @@ type pullAttempt struct {
 // findImage uses the image that is on the node, or pulls it in the background.
 func (l *puller) findImage(ctx context.Context, p *podRecord, c *container) {
 	spec := p.spec(c.name)
-	ref := spec.Image
 	// A kept writable layer belongs on the image that it was made on, even if the tag has moved.
-	if own, _ := l.instances.Of(p.pod); own.Images[ref] != "" {
-		if img, ok := l.images.Lookup(own.Images[ref]); ok {
-			l.useImage(p, c, img, fmt.Sprintf("Container image %q already present on machine", ref))
+	if own, _ := l.instances.Of(p.pod); own.Images[spec.Image] != "" {
+		if img, ok := l.images.Lookup(own.Images[spec.Image]); ok {
+			l.useImage(p, c, img, fmt.Sprintf("Container image %q already present on machine", spec.Image))
 			return
 		}
 	}
+	ref, available := l.reference(p.pod, spec.Image)
 	auths, problems := pullSecrets(l.cluster, p.pod)
 	attempt := &pullAttempt{logins: loginVersions(l.cluster, p.pod)}
 	img, present := l.images.Lookup(ref)
@@ -75,6 +76,10 @@ func (l *puller) findImage(ctx context.Context, p *podRecord, c *container) {
 	l.attempts[c.name] = attempt
 	if attempt.fetched {
 		l.fetchImport(ctx, p, c, ref)
+		return
+	}
+	if !available {
+		reportLostImage(p, c)
 		return
 	}
 	if spec.ImagePullPolicy != corev1.PullAlways && present && l.images.Permits(img, auths...) {
@@ -103,11 +108,12 @@ func (l *puller) pull(ctx context.Context, p *podRecord, c *container, ref strin
 	ctx = l.begin(ctx, c)
 	p.event(corev1.EventTypeNormal, "Pulling", fmt.Sprintf("Pulling image %q", ref))
 	began := time.Now()
+	name := p.spec(c.name).Image
 	l.tasks.group.Go(func() { l.reportProgress(ctx, p, ref) })
 	l.tasks.background(ctx, func(ctx context.Context) func() {
 		img, err := l.images.Pull(ctx, ref, auths...)
 		l.metrics.operation("pull_image", began, &err)
-		return func() { l.recordPull(p, c, ref, time.Since(began), img, err) }
+		return func() { l.recordPull(p, c, name, time.Since(began), img, err) }
 	})
 }
 
@@ -202,7 +208,8 @@ func (l *puller) recordPull(
 		l.useImage(p, c, img, event)
 		return
 	}
-	_, l.attempts[c.name].present = l.images.Lookup(ref)
+	pinned, _ := l.reference(p.pod, ref)
+	_, l.attempts[c.name].present = l.images.Lookup(pinned)
 	reason := errImagePull
 	if errors.Is(err, images.ErrInvalidName) {
 		reason = "InvalidImageName"
@@ -265,7 +272,7 @@ func (l *puller) importedFallback(ref string, pullErr error) (_ images.Image, ev
 // fallback returns the image to use after a failed pull, with the message of the Event about its use: an
 // imported image, or else the image that ran before, unless the registry has denied the pull.
 func (l *puller) fallback(p *podRecord, c *container) (_ images.Image, event string, ok bool) {
-	ref := p.spec(c.name).Image
+	ref, _ := l.reference(p.pod, p.spec(c.name).Image)
 	if img, event, ok := l.importedFallback(ref, c.pullErr); ok {
 		return img, event, true
 	}
@@ -289,7 +296,9 @@ func (l *puller) formerImage(p *podRecord, c *container) (images.Image, bool) {
 			return img, true
 		}
 	}
-	return l.images.Remembered(template(l.cluster, p.pod, spec))
+	img, ok := l.images.Remembered(template(l.cluster, p.pod, spec))
+	pin := projects.PinsOf(p.pod.Annotations)[spec.Image]
+	return img, ok && cmp.Or(pin.ID, img.ID) == img.ID
 }
 
 // Uses reports whether a container of the sandboxes was created from an image, or has the image as a volume.
@@ -310,7 +319,10 @@ const pullEnds = time.Second
 func (l *puller) lookForImages(p *podRecord) {
 	for _, c := range p.state.pullers() {
 		waits := c.image == nil && (c.pulling || c.pullFail != nil)
-		if !waits || !l.appeared(c, p.spec(c.name).Image) {
+		if !waits {
+			continue
+		}
+		if ref, available := l.reference(p.pod, p.spec(c.name).Image); !available || !l.appeared(c, ref) {
 			continue
 		}
 		if c.pulling {

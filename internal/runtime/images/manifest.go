@@ -138,6 +138,8 @@ func (p platform) assemble(
 	}
 }
 
+var errObsoleteFormat = errors.New("image has Docker's obsolete format (schema 1): push it again with a current tool")
+
 // follow returns this platform's entry of an index, or the config of a manifest.
 func (p platform) follow(raw []byte) (next descriptor, isIndex bool, err error) {
 	var m manifest
@@ -149,7 +151,7 @@ func (p platform) follow(raw []byte) (next descriptor, isIndex bool, err error) 
 	isManifest := len(m.Layers) > 0 || m.Config.Digest != ""
 	switch {
 	case m.SchemaVersion == 1:
-		err = errors.New("image has Docker's obsolete format (schema 1): push it again with a current tool")
+		err = errObsoleteFormat
 	case isIndex && isManifest: // other tools could take the same digest for another image
 		err = errors.New("the document is both an index and a manifest")
 	case isIndex:

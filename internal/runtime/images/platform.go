@@ -1,6 +1,7 @@
 package images
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -95,7 +96,8 @@ func choose(all []descriptor, wantOS, wantArch string) (descriptor, error) {
 	return best, nil
 }
 
+var errWrongPlatform = errors.New("build it for this platform, or select other nodes by kubernetes.io/arch")
+
 func wrongPlatform(has, wantOS, wantArch string) error {
-	return fmt.Errorf("image is for %.300s, this node is %s/%s: build it for this platform, or select other nodes by kubernetes.io/arch",
-		has, wantOS, wantArch)
+	return fmt.Errorf("image is for %.300s, this node is %s/%s: %w", has, wantOS, wantArch, errWrongPlatform)
 }

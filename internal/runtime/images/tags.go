@@ -26,8 +26,8 @@ var ErrLocal = errors.New("the image is not from a registry")
 // The limits of a list of tags.
 const (
 	tagsPerPage = "1000"
-	maxTagPages = 100
-	maxTags     = 200_000
+	maxTagPages = 3000 // some registries send only 100 tags a page
+	maxTags     = 300_000
 )
 
 // maxFollowed limits the entries of a tagReader's cache.
@@ -115,6 +115,8 @@ type tagReader struct {
 	// followed maps the digest of an index or manifest to the document that it names for this platform. Docker Hub counts
 	// a GET of a manifest as a pull, so an image that stays outdated must not cause another GET each day.
 	followed map[string]string
+	// builds has the answers of describe by digest, for the same reason.
+	builds map[string]build
 }
 
 func (t *tagReader) resolve(ctx context.Context, repo *repository, name Reference, running string) (Tag, error) {

@@ -136,7 +136,7 @@ func Wherry() Rules {
 			routecompiler/view cluster/savedobjects reconcile/workload setup/doctor`,
 			`cluster/backupcatalog`,
 			`cluster/restorerecord`,
-			`cluster/restoreplan`,
+			`cluster/restoreplan cluster/updatepoints`,
 			// Components.
 			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed dispatch/routelist ingress scheduler
 			kubeapi/discovery kubeapi/openapi kubeapi/render kubeapi/streaming

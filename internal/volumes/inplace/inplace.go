@@ -126,13 +126,18 @@ func (d *Directories) Inspect(path string, stoppedPods []string) (State, error) 
 	if err := cmp.Or(d.checkPath(path), checkUnused(table, path, stoppedPods)); err != nil {
 		return s, err
 	}
-	if s.Mount == path {
-		return s, errors.New("it is a mount point, which cannot be replaced")
+	return s, checkMounts(table, path)
+}
+
+// checkMounts returns an error if mounts keep a directory from being replaced.
+func checkMounts(table []*mountinfo.Info, path string) error {
+	if mountOf(table, path).Mountpoint == path {
+		return errors.New("it is a mount point, which cannot be replaced")
 	}
 	if below := mountsBelow(table, path); len(below) > 0 {
-		return s, fmt.Errorf("a file system is mounted below it, at %q: unmount that", below[0])
+		return fmt.Errorf("a file system is mounted below it, at %q: unmount that", below[0])
 	}
-	return s, nil
+	return nil
 }
 
 // Arrived returns about how many bytes the running replacement of a path has written.

@@ -62,6 +62,9 @@ func (d *Directories) Replace(ctx context.Context, want Replacement) error {
 	if err != nil {
 		return err
 	}
+	if want, err = d.sparingCopy(want); err != nil {
+		return err
+	}
 	failed := d.replace(ctx, want, state.Mount)
 	done, err := d.settle(want.ID)
 	return unlessDone(done, cmp.Or(errors.Join(failed, err), errors.New("it was moved during the restore")))

@@ -35,6 +35,8 @@ type record struct {
 	Mount string `json:"mount"`
 	// From is the replacement whose former directory returns. Without it, the data are in incoming.
 	From string `json:"from,omitempty"`
+	// Copy means that the former directory is a copy, and nothing was replaced.
+	Copy bool `json:"copy,omitempty"`
 	// Swapping means that the data were complete, and may have been moved to Path. Done means that they have been.
 	Swapping bool `json:"swapping,omitempty"`
 	Done     bool `json:"done,omitempty"`

@@ -25,7 +25,7 @@ type Point struct {
 	Objects State
 }
 
-// State is a backup of the cluster's state or, with the reason BeforeRestore, the objects that the restore ID has replaced.
+// State is a backup of the cluster's state or, with the reason BeforeRestore or BeforeUpdate, the objects that the state keeps under ID.
 type State struct {
 	ID     string
 	Time   time.Time
@@ -34,7 +34,7 @@ type State struct {
 
 // ID returns the name of the point.
 func (p Point) ID() string {
-	if len(p.Copies) == 0 {
+	if len(p.Copies) == 0 || p.Objects.Reason == BeforeUpdate {
 		return p.Objects.ID
 	}
 	return p.Copies[0].ID

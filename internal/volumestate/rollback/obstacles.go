@@ -7,8 +7,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/wherry-project/wherry/internal/api/autoupdate"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -29,12 +31,15 @@ func (w Workload) Obstacle(u *Update, pod *corev1.Pod, services []*corev1.Servic
 		if claim := u.ClaimOf(pod); claim != "" {
 			return fmt.Sprintf("pod %s has used claim %s since the snapshot", pod.Name, claim)
 		}
+		if _, own := w.PlaceOf(pod, lookup); !own && w.followsTagInProject() && len(u.Started) > 0 {
+			return fmt.Sprintf("container %s could reach the new version", pod.Name)
+		}
 		return ""
 	}
 	if podstate.Ready(pod) {
 		return fmt.Sprintf("pod %s of the new revision was Ready", pod.Name)
 	}
-	if way := exposure(pod.Labels, &pod.Spec, services); way != "" {
+	if way := w.exposure(pod.Labels, &pod.Spec, services); way != "" {
 		return fmt.Sprintf("clients could reach pod %s through %s", pod.Name, way)
 	}
 	return ""
@@ -57,11 +62,14 @@ func (u *Update) ClaimOf(pod *corev1.Pod) string {
 }
 
 // exposure returns the way by which clients reach a pod that is not Ready, or "".
-func exposure(podLabels labels.Set, spec *corev1.PodSpec, services []*corev1.Service) string {
+func (w Workload) exposure(podLabels labels.Set, spec *corev1.PodSpec, services []*corev1.Service) string {
 	if podspec.ReachableUnready(spec) {
 		return "the host's network or ports"
 	}
 	for _, s := range services {
+		if w.followsTagInProject() && s.Name == w.GetName() && s.Spec.ClusterIP == corev1.ClusterIPNone {
+			continue // the name serves only the project's other pods, and each of them is an obstacle itself
+		}
 		if s.Spec.PublishNotReadyAddresses && len(s.Spec.Selector) > 0 && labels.SelectorFromSet(s.Spec.Selector).Matches(podLabels) {
 			return "the Service " + s.Name + ", which has publishNotReadyAddresses"
 		}
@@ -81,4 +89,10 @@ func (w Workload) CheckStart(r Record, pod *corev1.Pod, lookup Lookup) error {
 		return fmt.Errorf("claim %s is returning to its snapshot with %s: the pod can start afterwards", u.ClaimOf(pod), w)
 	}
 	return nil
+}
+
+// followsTagInProject reports whether the workload is a Compose service with automatic updates. Such a service rolls back with
+// data only if it shares no network with other projects.
+func (w Workload) followsTagInProject() bool {
+	return w.GetLabels()[projects.ProjectLabel] != "" && autoupdate.Requested(w)
 }

@@ -25,10 +25,15 @@ func (w Workload) Unprotected(lookup Lookup, services []*corev1.Service) string 
 	case !w.WithData():
 		return ""
 	}
+	return w.DataUnprotected(lookup, services)
+}
+
+// DataUnprotected is the part of Unprotected that does not depend on the workload's request for rollbacks.
+func (w Workload) DataUnprotected(lookup Lookup, services []*corev1.Service) string {
 	if err := w.CheckVolumes(lookup); err != nil {
 		return err.Error()
 	}
-	if way := exposure(w.Template.Labels, &w.Template.Spec, services); way != "" {
+	if way := w.exposure(w.Template.Labels, &w.Template.Spec, services); way != "" {
 		return "clients reach its pods before they are Ready, through " + way
 	}
 	return ""

@@ -3,7 +3,6 @@ package rollback
 import (
 	"encoding/json"
 	"maps"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/projects"
 )
 
 // The resources of the workloads, as in api.Key.
@@ -199,7 +199,7 @@ func Downgrades(running, wanted, old *corev1.PodTemplateSpec) bool {
 		return false
 	}
 	sameImages := func(t *corev1.PodTemplateSpec) bool {
-		return t != nil && slices.Equal(podstate.Images(&corev1.Pod{Spec: t.Spec}), podstate.Images(&corev1.Pod{Spec: old.Spec}))
+		return t != nil && projects.VersionOf(t) == projects.VersionOf(old)
 	}
 	returnsToImages := sameImages(wanted) && !sameImages(running)
 	return SameVersion(wanted, old) || returnsToImages

@@ -342,6 +342,10 @@ func (c *cluster) passTime(events *json.Encoder) {
 func (c *cluster) end(pod *corev1.Pod, s *corev1.ContainerStatus, code int32) {
 	c.log = append(c.log, "ended "+s.Name)
 	s.Ready, s.State = false, corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: code}}
+	if pod.Spec.RestartPolicy == corev1.RestartPolicyAlways {
+		s.RestartCount = maxRestarts
+		return
+	}
 	result := batchv1.JobComplete
 	pod.Status.Phase = corev1.PodSucceeded
 	if code != 0 {

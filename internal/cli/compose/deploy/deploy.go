@@ -32,6 +32,7 @@ type Config struct {
 	Dynamic dynamic.Interface
 	Images  wherryv1.ImagesClient
 	Pods    wherryv1.PodsClient
+	History wherryv1.HistoryClient
 	// ClusterDomain returns the DNS domain of Services.
 	ClusterDomain func(ctx context.Context) (string, error)
 	// ImportImage loads an archive of images onto nodes.
@@ -49,6 +50,8 @@ type Config struct {
 	Engine docker.Engine
 	// PortWait limits the wait for a port that a program of the node has.
 	PortWait time.Duration
+	// SteadyTime is how long an updated service without a health check must run, to count as having come up.
+	SteadyTime time.Duration
 
 	// Out gets the output of containers, and ErrOut all messages.
 	Out, ErrOut io.Writer

@@ -67,6 +67,9 @@ func (p *Project) Down(ctx context.Context, o DownOptions) error {
 		return err
 	}
 	p.out.warnOfOrphans(orphansOf(staying.workloads, o.Known))
+	if len(leaving) > 0 && len(s.record.Mounts) > 0 {
+		p.remember(ctx)
+	}
 	for _, pod := range oneOffs {
 		if err := p.DeletePod(ctx, pod); err != nil {
 			return err

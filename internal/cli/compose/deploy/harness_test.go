@@ -31,6 +31,9 @@ type fixture struct {
 	output strings.Builder
 	// ids has the IDs of the node's images. A pull gives an image the ID "pulled".
 	ids map[string]string
+	// pointErr fails the making of a restore point, and points counts the points.
+	pointErr error
+	points   int
 }
 
 func nodeManifest(name, annotations string) string {
@@ -52,6 +55,7 @@ func newFixture(t *testing.T) *fixture {
 		Name: "shop", Namespace: "shop",
 		Kube: kubernetes.NewForConfigOrDie(config), Dynamic: dynamic.NewForConfigOrDie(config), Images: nodeImages{w: w},
 		ClusterDomain: func(context.Context) (string, error) { return "cluster.test", nil },
+		History:       fakeHistory{w: w},
 		ImportFiles:   w.importFiles,
 		SavedData:     func(context.Context, string) ([]string, error) { return nil, nil },
 		HasBackups:    func(context.Context) (bool, error) { return true, nil },

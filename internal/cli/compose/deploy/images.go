@@ -131,7 +131,7 @@ func (p *imagePlan) howToGet(n need, present bool) (pull, build bool) {
 		return false, true
 	}
 	expired := policy == types.PullPolicyRefresh && time.Since(p.record.Pulled[n.image]) > interval
-	wantsPull := !present || expired || policy == types.PullPolicyAlways
+	wantsPull := !present || expired || policy == types.PullPolicyAlways || p.mayBeBehind(n)
 	return mayPull && wantsPull, mayBuild && !present
 }
 
@@ -227,7 +227,9 @@ func (p *imagePlan) inspect(
 		var m *wherryv1.InspectImageResponse
 		m, err = stream.Recv()
 		if m.GetImage() != nil {
-			return imageOf(m.GetImage()), nil
+			image := imageOf(m.GetImage())
+			image.Digest = digestIn(name, m.GetImage().GetImage())
+			return image, nil
 		}
 		show(fmt.Sprintf("%d MB of %d MB", m.GetDoneBytes()/1e6, m.GetTotalBytes()/1e6))
 	}

@@ -141,6 +141,8 @@ func (p *objectPlan) workloadOf(t translate.Workload) (*workload, error) {
 	if p.needsLogin(t) {
 		template.Spec.ImagePullSecrets = append(template.Spec.ImagePullSecrets, corev1.LocalObjectReference{Name: loginsSecret})
 	}
+	live, _ := find(p.workloads, t.Services[0].Name)
+	keepDigests(template, live)
 	hash, err := hashOf(immutable)
 	if err != nil {
 		return nil, err
@@ -166,7 +168,7 @@ func (p *objectPlan) workloadOf(t translate.Workload) (*workload, error) {
 		return nil, err
 	}
 	typed.SetAnnotations(merged(typed.GetAnnotations(), map[string]string{projects.ServicesAnnotation: string(text)}))
-	o, err := hashed(typed)
+	o, err := hashedWithUpdates(typed, template, live)
 	if err != nil {
 		return nil, err
 	}
@@ -270,7 +272,7 @@ func (p *objectPlan) write(ctx context.Context, o *object, dryRun []string) erro
 		next := o.DeepCopy()
 		next.SetUID(live.GetUID())
 		next.SetLabels(merged(live.GetLabels(), o.GetLabels()))
-		next.SetAnnotations(merged(live.GetAnnotations(), o.GetAnnotations()))
+		next.SetAnnotations(merged(withoutAutomaticUpdates(live), o.GetAnnotations()))
 		_, err = client.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager, DryRun: dryRun})
 	}
 	return err

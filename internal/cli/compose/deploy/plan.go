@@ -60,6 +60,7 @@ type plan struct {
 	data      *dataPlan
 	preflight *preflight
 	access    *accessPlan
+	update    *updatePlan
 	rollout   *rollout
 }
 
@@ -75,7 +76,16 @@ func connectParts(r *request, site *sitePlan) *plan {
 	ports := &portCheck{request: r, found: p.found, site: site, services: p.services, changes: p.changes}
 	p.preflight = &preflight{request: r, found: p.found, services: p.services, changes: p.changes, data: p.data, ports: ports}
 	p.access = &accessPlan{request: r, site: site, services: p.services, changes: p.changes, data: p.data}
-	p.rollout = &rollout{request: r, site: site, services: p.services, backups: p.backups, changes: p.changes, data: p.data}
+	p.update = &updatePlan{request: r, changes: p.changes}
+	p.rollout = &rollout{
+		request:  r,
+		site:     site,
+		services: p.services,
+		backups:  p.backups,
+		changes:  p.changes,
+		data:     p.data,
+		update:   p.update,
+	}
 	return p
 }
 

@@ -42,6 +42,8 @@ type record struct {
 	Mounts []mount `json:"mounts,omitempty"`
 	// Backups says which paths of the node are backed up.
 	Backups map[string]coverage `json:"backups,omitempty"`
+	// Update is the last update with a restore point, until its services have come up.
+	Update *unconfirmed `json:"update,omitempty"`
 	// Filling lists the claims whose import has begun, and that no pod has used. They may be older than their source.
 	Filling []string `json:"filling,omitempty"`
 	// Uploaded has the times at which claims were filled from bind mounts, and Pulled the times at which images with a

@@ -45,6 +45,7 @@ type starter struct {
 	grace    *int64
 
 	conditions sync.Map // from a dependency's service and condition to a function that waits for it once
+	runs       sync.Map // from the ID of a container's run to the time at which it was first seen
 }
 
 func (s *starter) run(ctx context.Context) error {
@@ -153,7 +154,7 @@ func (s *starter) await(ctx context.Context, w *workload, of service, condition 
 		met := 0
 		for i, pod := range current {
 			c := instance{service: of, pod: pod, index: i + 1, status: containerStatus(pod, of.Container)}
-			ok, err := c.meets(condition, time.Since(began))
+			ok, err := s.meets(c, condition, time.Since(began))
 			if err != nil {
 				culprit = &c
 				return false, fmt.Errorf("container %s %w", s.scope.containerName(of, c.index), err)

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -50,6 +51,9 @@ type UpOptions struct {
 	ForceRecreate, RemoveOrphans, DryRun, Yes bool
 	// NoRecreate leaves the services that exist as they are, but starts them. NoStart starts no service.
 	NoRecreate, NoStart bool
+	// NoRestorePoint updates services without a restore point. ExpectsExit means that the caller awaits the end of containers, so
+	// an end is no failure of an update.
+	NoRestorePoint, ExpectsExit bool
 	// RecreateDeps is ForceRecreate for the dependencies of Services.
 	RecreateDeps bool
 	// Wait waits until the services are healthy. WaitTimeout, unless it is 0, limits their start and that wait.
@@ -98,6 +102,9 @@ func (p *Project) Up(ctx context.Context, file *project.Project, o UpOptions) ([
 		p.out.warn("%s", text)
 	}
 	if o.DryRun {
+		if err := pl.update.decide(ctx); err != nil {
+			return nil, err
+		}
 		pl.reportChanges()
 		pl.backups.report(ctx, slices.Concat(pl.changes.wanted, pl.changes.retained))
 		return nil, nil
@@ -148,6 +155,9 @@ func (p *plan) complete(ctx context.Context) error {
 }
 
 func (p *plan) reportChanges() {
+	if data := p.update.point.GetData(); len(data) > 0 {
+		p.out.printf(" Restore point (%s)  Would be created", oneLine(strings.Join(data, ", ")))
+	}
 	for _, f := range p.data.fills {
 		p.out.printf(" Volume %s  Would be created", f.claim.Name)
 	}
@@ -167,11 +177,15 @@ type rollout struct {
 	backups  *backupPlan
 	changes  *objectPlan
 	data     *dataPlan
+	update   *updatePlan
 }
 
 // carryOut changes the cluster. After each step, the cluster is in a state from which a new plan continues.
 func (p *rollout) carryOut(ctx context.Context) error {
 	if err := p.store.checkRecord(ctx, p.state); err != nil {
+		return err
+	}
+	if err := p.update.decide(ctx); err != nil {
 		return err
 	}
 	if err := p.createNamespace(ctx); err != nil {
@@ -181,6 +195,9 @@ func (p *rollout) carryOut(ctx context.Context) error {
 		if err := p.watcher.giveUpLost(ctx, pod); err != nil {
 			return err
 		}
+	}
+	if err := p.update.makePoint(ctx); err != nil {
+		return err
 	}
 	if err := p.runner.removeAll(ctx, p.changes.obsolete, p.options.Grace); err != nil {
 		return err
@@ -205,7 +222,7 @@ func (p *rollout) carryOut(ctx context.Context) error {
 		return err
 	}
 	if err := p.start(ctx); err != nil {
-		return err
+		return p.update.withWayBack(err)
 	}
 	if err := p.pruneSupport(ctx); err != nil {
 		return err
@@ -359,7 +376,7 @@ func (p *rollout) start(ctx context.Context) error {
 	for _, w := range p.changes.wanted {
 		live := p.changes.predecessor(w)
 		reruns := succeeded(w) && !s.finished[w]
-		updatesInPlace := w.GetKind() == deploymentKind && p.changes.differs(w.object)
+		updatesInPlace := w.GetKind() == deploymentKind && (p.changes.differs(w.object) || wasRolledBack(live))
 		switch {
 		case starts(w) || reruns || updatesInPlace:
 			s.writes[w] = func(ctx context.Context) error { return p.writeWorkload(ctx, w, recreated[w]) }
@@ -371,6 +388,9 @@ func (p *rollout) start(ctx context.Context) error {
 	}
 	s.restartAll(p.services.existing)
 	err := s.run(ctx)
+	if err == nil {
+		err = p.update.confirm(ctx, s)
+	}
 	if err == nil && p.oneOff != "" {
 		err = p.awaitForOneOff(ctx, s)
 	}
@@ -378,7 +398,7 @@ func (p *rollout) start(ctx context.Context) error {
 		err = s.awaitHealthy(ctx)
 	}
 	if err != nil && ctx.Err() != nil {
-		return context.Cause(ctx)
+		return p.update.withLogs(ctx, context.Cause(ctx))
 	}
 	return err
 }

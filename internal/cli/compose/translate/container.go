@@ -14,6 +14,8 @@ import (
 	"github.com/distribution/reference"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/wherry-project/wherry/internal/api/projects"
 )
 
 // container collects the parts of a container.
@@ -82,8 +84,8 @@ func (c *container) useImage(key, name string) (Image, bool) {
 	}
 	c.images = append(c.images, name)
 	image, known := c.pod.opts.Images[name]
-	if image.ID != "" && !slices.Contains(c.pod.imageIDs, image.ID) {
-		c.pod.imageIDs = append(c.pod.imageIDs, image.ID)
+	if image.ID != "" {
+		c.pod.pins[name] = projects.Pin{ID: image.ID, Digest: image.Digest}
 	}
 	return image, known
 }

@@ -53,10 +53,10 @@ type Options struct {
 
 // Image is the configuration of an image.
 type Image struct {
-	// ID goes into the pod template, so that another image replaces the pod.
-	ID   string
-	User string
-	Cmd  []string
+	// ID and Digest go into the pod template: see projects.Pin.
+	ID, Digest string
+	User       string
+	Cmd        []string
 	// Shell runs a health check of the type CMD-SHELL. It defaults to /bin/sh -c.
 	Shell   []string
 	Volumes []string

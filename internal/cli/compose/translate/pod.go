@@ -17,6 +17,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api/autoupdate"
 	"github.com/wherry-project/wherry/internal/api/jobs"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/projects"
@@ -36,7 +37,7 @@ type pod struct {
 	spec     *corev1.PodSpec
 	support  []Object
 	results  []Service
-	imageIDs []string
+	pins     projects.Pins
 	options  map[string]podspec.Options
 	// copiers lists for each volume the containers whose image may fill it. withoutCopy has the volumes that other
 	// containers mount too.
@@ -53,6 +54,7 @@ func newPod(t *translation, owner types.ServiceConfig) *pod {
 		name:           t.nameOf[owner.Name],
 		members:        []types.ServiceConfig{owner},
 		options:        map[string]podspec.Options{},
+		pins:           projects.Pins{},
 		copiers:        map[string][]string{},
 		withoutCopy:    map[string]bool{},
 		containerNames: names.Set{},
@@ -191,7 +193,7 @@ func (p *pod) annotate() {
 	set(podspec.StartAfter, healthy)
 	set(podspec.CopyImageFiles, copies)
 	set(podspec.BackupDirectories, p.backedUpVolumes())
-	set(projects.ImagesAnnotation, p.imageIDs)
+	p.pins.Annotate(p.template.Annotations)
 	if len(p.options) == 0 {
 		return
 	}
@@ -248,6 +250,8 @@ func (p *pod) workload() Workload {
 	meta.Annotations = map[string]string{}
 	for _, s := range p.members {
 		labels := maps.Clone(s.Labels)
+		delete(labels, autoupdate.Follow)
+		delete(labels, autoupdate.Window)
 		maps.DeleteFunc(labels, func(key, _ string) bool { return strings.HasPrefix(strings.ToLower(key), "traefik.") })
 		p.about(s.Name).annotateWithLabels(meta.Annotations, "labels", labels)
 	}
@@ -268,6 +272,7 @@ func (p *pod) workload() Workload {
 				Template: p.template,
 			},
 		}
+		p.followTags(out.Object)
 		return out
 	}
 	p.spec.RestartPolicy = policy
@@ -286,6 +291,7 @@ func (p *pod) workload() Workload {
 		spec.Completions = new(max(n, 1))
 	}
 	out.Object = &batchv1.Job{TypeMeta: metav1.TypeMeta{APIVersion: "batch/v1", Kind: "Job"}, ObjectMeta: meta, Spec: spec}
+	p.followTags(out.Object)
 	return out
 }
 

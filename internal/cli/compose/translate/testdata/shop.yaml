@@ -175,7 +175,7 @@ spec:
         compose.wherry.dev/project: my_shop
         compose.wherry.dev/service: my-db
       annotations:
-        compose.wherry.dev/images: sha256:2
+        compose.wherry.dev/images: postgres:17=sha256:2
         wherry.dev/container-options: '{"my-db":{"stopSignal":"SIGINT"}}'
         wherry.dev/copy-image-files: db-data
     spec:
@@ -485,7 +485,7 @@ spec:
         compose.wherry.dev/service: web
         compose.wherry.dev/shared.proxy: "true"
       annotations:
-        compose.wherry.dev/images: sha256:1
+        compose.wherry.dev/images: example.com/shop:2=sha256:1
         wherry.dev/copy-image-files: web-shop
         wherry.dev/start-after: my-db
     spec:

@@ -1,0 +1,157 @@
+package updatepoints
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/projects"
+	"github.com/wherry-project/wherry/internal/base/filter"
+	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
+	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+var (
+	workloadResources = []string{"deployments.apps", "jobs.batch"}
+	supportResources  = []string{"secrets", "services", "ingresses.networking.k8s.io", "networkpolicies.networking.k8s.io"}
+)
+
+// service is the workload of a Compose service.
+type service struct {
+	api.Object
+	// support has the other objects that the workload needs. removed means that it no longer exists.
+	support []api.Object
+	removed bool
+}
+
+// description is the part of projects.ServicesAnnotation that a point depends on.
+type description struct {
+	Replicas  int32
+	DependsOn []struct{ Service string }
+}
+
+func (s *service) description() description {
+	d := description{Replicas: 1}
+	_ = json.Unmarshal([]byte(s.GetAnnotations()[projects.ServicesAnnotation]), &d) // `up` refuses a damaged annotation
+	return d
+}
+
+func (s *service) template() *corev1.PodTemplateSpec { return savedobjects.TemplateOf(s.Object) }
+
+func (s *service) dependsOn(other *service) bool {
+	offered := projects.ServicesOf(other.GetAnnotations())
+	for _, d := range s.description().DependsOn {
+		if slices.ContainsFunc(offered, func(o projects.Described) bool { return o.Name == d.Service }) {
+			return true
+		}
+	}
+	return false
+}
+
+// claims returns the claims to which the service can write.
+func (s *service) claims() (names []string) {
+	spec := &s.template().Spec
+	for _, v := range spec.Volumes {
+		if c := v.PersistentVolumeClaim; c != nil && !c.ReadOnly && podspec.MountsWritable(spec, v.Name) {
+			names = append(names, c.ClaimName)
+		}
+	}
+	return names
+}
+
+// needs reports whether the service cannot run as before without an object of its project.
+func (s *service) needs(obj api.Object) bool {
+	switch obj.(type) {
+	case *corev1.Secret:
+		isFiles := podspec.Enabled(obj, podspec.RestoreWithData)
+		return isFiles || savedobjects.Reads(s.Object, api.Key{Resource: "secrets", Name: obj.GetName()})
+	default: // the policies of the networks belong to no single service
+		return cmp.Or(obj.GetLabels()[projects.ServiceLabel], s.GetName()) == s.GetName()
+	}
+}
+
+// liveServices returns the services that a namespace has now.
+func liveServices(snap *store.Snapshot, namespace string) (all []*service, _ error) {
+	project := ProjectOf(snap, namespace)
+	var support []api.Object
+	for _, resource := range slices.Concat(supportResources, workloadResources) {
+		list, err := store.List[api.Object](snap, resource, namespace)
+		if err != nil {
+			return nil, err
+		}
+		for _, obj := range list {
+			switch {
+			case project == "" || obj.GetLabels()[projects.ProjectLabel] != project:
+			case savedobjects.IsService(obj):
+				s := &service{Object: obj}
+				s.support = filter.Slice(support, s.needs)
+				all = append(all, s)
+			default:
+				support = append(support, obj)
+			}
+		}
+	}
+	return all, nil
+}
+
+// services returns what has last run in the namespace: the live services, and the services that `down` has removed.
+func (l *Log) services(snap *store.Snapshot) ([]*service, error) {
+	all, err := liveServices(snap, l.namespace)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(l.Removed)) {
+		objects, err := restorerecord.Replaced(snap, l.Removed[name].ID)
+		if err != nil {
+			return nil, err
+		}
+		i := slices.IndexFunc(objects, savedobjects.IsService)
+		if i >= 0 && !slices.ContainsFunc(all, func(s *service) bool { return s.GetName() == name }) {
+			all = append(all, &service{Object: objects[i], support: slices.Concat(objects[:i], objects[i+1:]), removed: true})
+		}
+	}
+	return all, nil
+}
+
+// puts returns the changes that store objects under an ID. Of several objects with one key, the first counts.
+func puts(snap *store.Snapshot, id string, objects []api.Object) (changes []store.Change, _ error) {
+	for _, obj := range objects {
+		kind, _ := snap.Codec().Kinds().Of(obj) // all are built in
+		put, err := restorerecord.PutReplaced(id, kind.Key(obj.GetNamespace(), obj.GetName()), obj)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.ContainsFunc(changes, func(c store.Change) bool { return c.Key == put.Key }) {
+			changes = append(changes, put)
+		}
+	}
+	return changes, nil
+}
+
+// Remember stores the services of a namespace, each until another workload has its name. Many people update by `down` and `up`.
+func Remember(ctx context.Context, st store.Store, namespace string) error {
+	snap, err := st.Snapshot(ctx, store.At{Level: store.Linearizable})
+	if err != nil {
+		return err
+	}
+	live, err := liveServices(snap, namespace)
+	for _, s := range live {
+		err = errors.Join(err, change(ctx, st, namespace, func(snap *store.Snapshot, l *Log) ([]store.Change, error) {
+			r := removed{ID: restorerecord.NewID(), UID: s.GetUID()}
+			if l.Removed == nil {
+				l.Removed = map[string]removed{}
+			}
+			l.Removed[s.GetName()] = r
+			return puts(snap, r.ID, append(slices.Clone(s.support), s.Object))
+		}))
+	}
+	return err
+}

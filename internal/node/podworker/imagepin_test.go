@@ -1,0 +1,57 @@
+package podworker
+
+import (
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/projects"
+	"github.com/wherry-project/wherry/internal/runtime/images"
+)
+
+// imagesByID has images that only their IDs name.
+type imagesByID struct {
+	Images
+	all map[string]images.Image
+}
+
+func (s imagesByID) Lookup(ref string) (images.Image, bool) {
+	img, found := s.all[ref]
+	return img, found
+}
+
+func TestPinnedImageOutlastsItsTag(t *testing.T) {
+	l := &puller{images: imagesByID{all: map[string]images.Image{
+		"built":   {},
+		"foreign": {RepoDigests: []string{"evil.test/app@sha256:1"}},
+	}}}
+	for _, tt := range []struct {
+		name, pins, want string
+		available        bool
+	}{
+		{"a plain pod", "", "app", true},
+		{"pulled", "app=gone@sha256:1", "app:latest@sha256:1", true},
+		{"built, and built again", "app=built", "built", true},
+		{"built, and removed", "app=gone", "app", false},
+		{"of another repository", "app=foreign", "app", false},
+		{"another name", "other=built", "app", true},
+	} {
+		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{projects.ImagesAnnotation: tt.pins}}}
+		if got, available := l.reference(pod, "app"); got != tt.want || available != tt.available {
+			t.Errorf("%s: got %q, %v; want %q, %v", tt.name, got, available, tt.want, tt.available)
+		}
+	}
+}
+
+func TestServiceDoesNotStartAnotherVersion(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		p := pullingPod("web", corev1.PullIfNotPresent)
+		p.Annotations = map[string]string{projects.ImagesAnnotation: "app=sha256:gone"}
+		b.run(p)
+		b.runs("without its image", p, "")
+		if !b.had("no longer has the version of the image app") {
+			t.Errorf("events %v", b.events)
+		}
+	})
+}
