@@ -40,7 +40,7 @@ services:
 	see("START='exit 3' compose up -d")
 	c.Await("wherry status -n mended | grep -E 'restarts: ([3-9]|[0-9]{2})'", "exit code 3")
 	see(status, "CRITICAL service my_site of project mended: CrashLoop", logs)
-	see("! wherry why my_site; compose -n mended ls; "+logs, "exit code 3", "restarting(1)")
+	see("! wherry why my_site; compose -n mended ls; "+logs, "exit code 3", "restarting(1)", "opening")
 
 	see("! CHECK=false compose up --wait", "is unhealthy")
 	c.Await(status, "| no answer")

@@ -37,10 +37,10 @@ func composeCommand(s *session) *cobra.Command {
 		Use:   "compose",
 		Short: "Run applications from Docker Compose files",
 		Long: "Run applications from unmodified Docker Compose files, with the commands and flags of `docker compose`. " +
-			"A project is a namespace, and runs on one node. `wherry backup` backs up its volumes, its own files, " +
+			"A project runs on one node. `wherry backup` backs up its volumes, its own files, " +
 			"and the directories below it to which services write.\n\n" +
-			"As with Docker, the flags that select the project come before the command. The namespace has the project's name; " +
-			"-n names another, which may exist already. These commands need the administrator's kubeconfig.",
+			"As with Docker, the flags that select the project come before the command. " +
+			"-n puts the project into a namespace of your choice. These commands need the administrator's kubeconfig.",
 		Example:               "  wherry compose up -d\n  wherry compose -f photos.yaml logs -f server",
 		DisableFlagsInUseLine: true,
 		RunE:                  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },

@@ -102,7 +102,7 @@ func (c *composeCommands) convert() *cobra.Command {
 	var t translationFlags
 	t.add(cmd)
 	t.addPull()
-	cmd.Flags().StringVar(&t.Node, "node", "", "node that runs the pods and describes the images; default: none")
+	cmd.Flags().StringVar(&t.Node, "node", "", "node that runs the services and describes the images; default: none")
 	output := cmd.Flags().StringP("output", "o", "", "file to write; default: standard output")
 	cmd.RunE = run(func(ctx context.Context, services []string) error {
 		file, err := c.load(ctx, services)

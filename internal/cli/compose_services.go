@@ -22,7 +22,7 @@ func (c *composeCommands) stop() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "stop [SERVICE…]",
 		Short: "Stop services",
-		Long:  "Stop services until `start` or `up`. Their pods are deleted, with their logs and the files outside volumes.",
+		Long:  "Stop services until `start` or `up`. They keep their logs and their files.",
 	}
 	grace := graceFlag(cmd)
 	cmd.RunE = c.withName(allArguments, func(ctx context.Context, p *deploy.Project, _ *project.Project, services []string) error {
@@ -45,7 +45,7 @@ func (c *composeCommands) restart() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restart [SERVICE…]",
 		Short: "Stop services, and start them again",
-		Long:  "Stop services, and start them again in new pods. Changes of the file need `up`.",
+		Long:  "Stop services, and start them again. Changes of the file need `up`.",
 	}
 	grace := graceFlag(cmd)
 	noDeps := cmd.Flags().Bool("no-deps", false, "do not restart the services whose depends_on asks for it")
@@ -82,7 +82,7 @@ func (c *composeCommands) ps() *cobra.Command {
 	cmd := &cobra.Command{Use: "ps [SERVICE…]", Short: "List the project's containers"}
 	f := cmd.Flags()
 	all := f.BoolP("all", "a", false, "also list the containers that have exited")
-	quiet := f.BoolP("quiet", "q", false, "print only the names of the pods")
+	quiet := f.BoolP("quiet", "q", false, "print only the IDs of the containers")
 	onlyServices := f.Bool("services", false, "print only the names of the services")
 	states := f.StringArray("status", nil, "only containers in this state: created, running, restarting, removing or exited")
 	format := f.String("format", "table", "table, json for one object per line, or a template such as {{.Name}}")
@@ -147,13 +147,17 @@ func (c *composeCommands) printContainers(rows []deploy.Container, format string
 	}
 	const commandWidth = 20
 	w := newTable(c.Out)
-	fmt.Fprintln(w, "NAME\tIMAGE\tCOMMAND\tSERVICE\tCREATED\tSTATUS\tPORTS\tURLS")
+	columns := []string{"NAME", "IMAGE", "COMMAND", "SERVICE", "CREATED", "STATUS", "PORTS"}
+	if slices.ContainsFunc(rows, func(row deploy.Container) bool { return len(row.URLs) > 0 }) {
+		columns = append(columns, "URLS")
+	}
+	printRow(w, columns...)
 	for _, row := range rows {
 		if command := []rune(row.Command); len(command) > commandWidth && !noTrunc {
 			row.Command = string(command[:commandWidth-1]) + "…"
 		}
-		printRow(w, row.Name, row.Image, strconv.Quote(row.Command), row.Service, row.RunningFor, row.Status, row.Ports,
-			strings.Join(row.URLs, " "))
+		cells := []string{row.Name, row.Image, strconv.Quote(row.Command), row.Service, row.RunningFor, row.Status, row.Ports}
+		printRow(w, append(cells, strings.Join(row.URLs, " "))[:len(columns)]...)
 	}
 	return w.Flush()
 }
@@ -232,7 +236,7 @@ func (c *composeCommands) logs() *cobra.Command {
 		if lines, err := strconv.ParseInt(*tail, 10, 64); err == nil && lines >= 0 {
 			o.Tail = &lines
 		} else if *tail != "all" {
-			return fmt.Errorf("--tail must be a number or all, not %q; the flag for a namespace comes before `logs`", *tail)
+			return fmt.Errorf("--tail must be a number or all, not %q; wherry's own -n comes before `logs`", *tail)
 		}
 		if o.Since, err = parseLogTime("since", *since); err != nil {
 			return err

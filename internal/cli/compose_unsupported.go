@@ -46,7 +46,7 @@ func unsupportedByCompose() []unsupported {
 		{commands: "watch", remedy: "run `up -d --build` after a change"},
 		{commands: "images", remedy: "`ps` shows the images"},
 		{commands: "top", remedy: "use `exec SERVICE ps`"},
-		{commands: "attach", remedy: "use `wherry attach` with the pod that `ps -q SERVICE` prints"},
+		{commands: "attach", remedy: "use `wherry attach` with the ID that `ps -q SERVICE` prints"},
 		{commands: "events stats volumes", remedy: "use `wherry events`, `wherry top pods` or `wherry volume list`, with `-n NAMESPACE`"},
 		{commands: "version", remedy: "use `wherry version`"},
 		{commands: "bridge", remedy: "use `convert`"},

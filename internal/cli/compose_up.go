@@ -142,7 +142,7 @@ func (c *composeCommands) up() *cobra.Command {
 		Long: "Create or update the services, and start them in the order of depends_on. Without -d, follow their logs; " +
 			"an interrupt then stops them.\n\n" +
 			"The command first lists all that it refuses, and shows the host paths and privileges that the services get. " +
-			"Unchanged services keep their pods. If the command is killed, repeat it.",
+			"Unchanged services keep their containers. If the command is killed, repeat it.",
 		Example: "  wherry compose up -d\n" +
 			"  sudo wherry compose up -d --import --skip traefik\n" +
 			"  sudo wherry compose up -d --backup /srv/photos --no-backup ./cache\n" +
@@ -159,8 +159,8 @@ func (c *composeCommands) up() *cobra.Command {
 		"back up this bind-mounted directory, like the writable ones below the project's directory; up records this")
 	f.StringArrayVar(&t.NoBackup, "no-backup", nil, "do not back up this bind mount; up records this")
 	f.BoolVar(&t.NoBuild, "no-build", false, "build no image, even if it is missing")
-	f.BoolVar(&t.ForceRecreate, "force-recreate", false, "replace the pods even if nothing has changed")
-	f.BoolVar(&t.RecreateDeps, "always-recreate-deps", false, "replace the pods of the named services' dependencies")
+	f.BoolVar(&t.ForceRecreate, "force-recreate", false, "replace the containers even if nothing has changed")
+	f.BoolVar(&t.RecreateDeps, "always-recreate-deps", false, "replace the containers of the named services' dependencies")
 	f.BoolVar(&t.NoRecreate, "no-recreate", false, "start the services that exist as they are, even if the file has changed")
 	f.BoolVar(&t.NoStart, "no-start", false, "create the services, and leave them stopped")
 	f.BoolVar(&t.DryRun, "dry-run", false, "only check; pull and build no image")
@@ -256,7 +256,7 @@ func (c *composeCommands) down() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "down [SERVICE…]",
 		Short: "Stop and remove the services",
-		Long: "Stop and remove the services. The namespace and the claims stay, so the next `up` finds the data.\n\n" +
+		Long: "Stop and remove the services. The volumes stay, so the next `up` finds the data.\n\n" +
 			"With -v, the claims of named and anonymous volumes go to the trash, from which `wherry restore` brings " +
 			"them back for seven days. External volumes, and claims that were bind mounts, always stay.",
 	}
@@ -298,7 +298,7 @@ func (c *composeCommands) pull() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "pull [SERVICE…]",
 		Short: "Pull the services' images on the project's node",
-		Long:  "Pull the services' images on the project's node. The next `up` replaces the pods whose images have changed.",
+		Long:  "Pull the services' images on the project's node. The next `up` replaces the containers whose images have changed.",
 	}
 	var o deploy.UpOptions
 	f := cmd.Flags()

@@ -14,8 +14,8 @@ import (
 // aboutKubernetes has parts of the messages that need Kubernetes' words. They follow only from -n, or from what an administrator
 // has done with Kubernetes' own commands.
 var aboutKubernetes = []string{
-	"-n names another", "has its data in namespace", "choose another namespace", "the namespace's annotation",
-	"wherry label namespace", "wherry create namespace", "Pod Security", "is not that of a shared network", "`wherry top pods`",
+	"-n puts the project", "has its data in namespace", "choose another namespace", "the namespace's annotation",
+	"wherry label namespace", "wherry create namespace", "Pod Security", "default-user-namespaces", "`wherry top pods`",
 }
 
 // TestComposeSpeaksCompose reads all messages and help texts in the sources of `wherry compose`.

@@ -17,7 +17,7 @@ var composeReasons = map[string]string{
 
 // fileAdvice says for a reason what to do before the next `up`.
 var fileAdvice = map[string]string{
-	"ClaimOfOtherVersion": "Return to the newer `image` in the Compose file",
+	"ClaimOfOtherVersion": "`wherry compose history` shows the older version's backups. Or put the newer `image` into the Compose file",
 	"ImagePull":           "Remove that cause, or correct `image` in the Compose file",
 	"MissingConfig":       "If the Compose file calls it `external`, create it",
 	"NoAddress":           "Choose other `ports` in the Compose file, or set load-balancer-addresses",

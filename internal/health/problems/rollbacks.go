@@ -180,8 +180,7 @@ func reportServiceRolledBack(s *search, key api.Key, r rollback.Record) {
 	}
 	if log, err := updatepoints.Load(s.snap, key.Namespace); err == nil && log.Latest(key.Name) != "" {
 		f.Cause += ", on the data that the new version has left"
-		restore := remedy.Wherry(key.Namespace, "restore --to %s", remedy.Word(log.Latest(key.Name))) // with the data of its dependencies
-		s.restores[restore.String()] = Restore{Subject: api.Key{Namespace: key.Namespace}, Point: log.Latest(key.Name)}
+		restore := restoreTo(s, api.Key{Namespace: key.Namespace}, remedy.Word(log.Latest(key.Name))) // with its dependencies
 		f.suggest("If it works, end this report by "+up.Inline()+". To return to the data from before the update", restore)
 	}
 }

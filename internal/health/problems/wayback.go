@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/autoupdate"
 	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
@@ -23,7 +24,10 @@ type Restore struct {
 // offer returns the command for a restore, and records its request for Report.CheckRestores.
 func offer(s *search, subject api.Key, point, node remedy.Value) *remedy.Remedy {
 	request := Restore{Subject: subject, Point: point.String(), Node: node.String()}
-	command := remedy.Wherry(subject.Namespace, "restore %s", target(subject))
+	command := remedy.Wherry(subject.Namespace, "restore")
+	if subject.Resource != "" {
+		command = command.With("%s", target(subject))
+	}
 	if request.Point != "" {
 		command = command.With("--to %s", point)
 	}
@@ -34,7 +38,7 @@ func offer(s *search, subject api.Key, point, node remedy.Value) *remedy.Remedy 
 	return command
 }
 
-// restoreTo returns a claim or a workload to a point.
+// restoreTo returns a claim, a workload or, by a key without a resource, a namespace to a point.
 func restoreTo(s *search, subject api.Key, point remedy.Value) *remedy.Remedy {
 	return offer(s, subject, point, remedy.Value{})
 }
@@ -51,6 +55,9 @@ func restoreBackup(s *search, claim api.Key) *remedy.Remedy {
 
 // undoWithData returns the command for a rollback with data. It also holds if a tool applies the undone template again.
 func undoWithData(s *search, workload api.Key) *remedy.Remedy {
+	if s.part(workload).project != nil && autoupdate.Requested(metadataOf(s.snap, workload)) {
+		workload = api.Key{Namespace: workload.Namespace}
+	}
 	return restoreTo(s, workload, remedy.Format(points.LastUpdate))
 }
 

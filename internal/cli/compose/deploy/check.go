@@ -124,7 +124,7 @@ func (p *preflight) checkSysctls(templates []*workload, allowed podspec.Sysctls,
 		patch, _ := json.Marshal(map[string]any{"data": map[string]string{setting: value}}) // strings always marshal
 		command = []string{"patch", "configmap", settings.Key.Name, "-p", string(patch)}
 	}
-	p.found.refuse("services.%s.sysctls: the cluster does not allow %s; to allow that for all pods, run `wherry -n %s %s`",
+	p.found.refuse("services.%s.sysctls: the cluster does not allow %s; to allow that everywhere, run `wherry -n %s %s`",
 		strings.Join(unique(services), ","), list, settings.Key.Namespace, translate.ShellLine(command...))
 }
 

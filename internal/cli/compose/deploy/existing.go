@@ -21,7 +21,7 @@ func serviceNames(all []*workload) []string {
 func (p *preflight) checkExisting() {
 	for _, w := range p.services.existing {
 		if w.has(p.services.selected()...) {
-			p.found.refuse("services.%s: a new service has to replace its pod; leave out --no-recreate", w.Services[0].Name)
+			p.found.refuse("services.%s: a new service has to replace its container; leave out --no-recreate", w.Services[0].Name)
 		}
 	}
 }

@@ -93,7 +93,7 @@ func (c *nodeChooser) best(ctx context.Context) (*corev1.Node, error) {
 		}
 	}
 	if len(usable) == 0 {
-		return nil, errors.New("no node is ready for pods: see `wherry status`")
+		return nil, errors.New("no node is ready for containers: see `wherry status`")
 	}
 	used, err := c.volumeUsage(ctx)
 	if err != nil {

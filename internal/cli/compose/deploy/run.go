@@ -121,7 +121,7 @@ func (p *Project) planRun(ctx context.Context, file *project.Project, o RunOptio
 		return nil, nil, err
 	}
 	if t, _, found := pl.services.result.Find(o.Service); found && len(t.Services) > 1 {
-		return nil, nil, fmt.Errorf("service %s shares its pod with others, so it cannot run alone: use `wherry compose exec`", o.Service)
+		return nil, nil, fmt.Errorf("service %s shares a network_mode, so it cannot run alone: use `wherry compose exec`", o.Service)
 	}
 	if o.ServicePorts && pl.replicated() {
 		return nil, nil, fmt.Errorf("a replicated project publishes only the ports of `up`: use `wherry -n %s port-forward`", p.Namespace)
@@ -168,7 +168,7 @@ func (p *Project) awaitAccount(ctx context.Context) error {
 			return err
 		}
 		if err := retry.Wait(ctx); err != nil {
-			return fmt.Errorf("wait for the service account of namespace %s: %w", p.Namespace, err)
+			return fmt.Errorf("wait for the service account of project %s: %w", p.Namespace, err)
 		}
 	}
 }
@@ -219,7 +219,7 @@ func (p *Project) ExitCode(ctx context.Context, pod *corev1.Pod) (int, error) {
 	err := p.watcher.watchOneOff(ctx, pod, func(c instance) (bool, error) {
 		exit := c.exit()
 		if exit == nil && podstate.Done(c.pod) {
-			return false, errors.New("the pod has failed: " + c.pod.Status.Message)
+			return false, errors.New("the container has failed: " + c.pod.Status.Message)
 		}
 		if exit != nil {
 			code = int(exit.ExitCode)

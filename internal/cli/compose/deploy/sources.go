@@ -126,7 +126,7 @@ func (p *accessPlan) buildAccess(n need) []access {
 		all = append(all, access{service: name, text: fmt.Sprintf("a build on this machine with %q", argument)})
 	}
 	if n.service.Image != "" {
-		all = append(all, access{service: name, text: fmt.Sprintf("a build that becomes the image %q of all pods that name it", n.image)})
+		all = append(all, access{service: name, text: fmt.Sprintf("a build that becomes the image %q of all that name it", n.image)})
 	}
 	return all
 }

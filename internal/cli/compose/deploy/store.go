@@ -99,16 +99,16 @@ func (p *stateStore) readDeployed(ctx context.Context, services []string) (*stat
 
 // checkNamespace returns an error unless the project may use its namespace. It decodes the record.
 func (p *stateStore) checkNamespace(s *state) error {
-	const remedy = "choose another project name with -p, or pass `-n %s` to use this namespace anyway"
+	const remedy = "choose another project name with -p, or pass `-n %s` to use this name anyway"
 	reserved := strings.HasPrefix(p.scope.namespace, "kube-") || p.scope.namespace == routing.Namespace
 	switch {
 	case s.namespace != nil && s.namespace.DeletionTimestamp != nil:
-		return fmt.Errorf("namespace %s is being deleted: repeat the command when it is gone", p.scope.namespace)
+		return fmt.Errorf("project %s is being deleted: repeat the command when it is gone", p.scope.namespace)
 	case p.named:
 	case reserved:
-		return fmt.Errorf("namespace %s is reserved for the cluster: "+remedy, p.scope.namespace, p.scope.namespace)
+		return fmt.Errorf("the name %s is reserved for the cluster: "+remedy, p.scope.namespace, p.scope.namespace)
 	case s.namespace != nil && !p.scope.owns(s.namespace):
-		return fmt.Errorf("namespace %s was not created for the Compose project %s: "+remedy,
+		return fmt.Errorf("the cluster already has a %q that was not created for the Compose project %s: "+remedy,
 			p.scope.namespace, p.scope.name, p.scope.namespace)
 	}
 	if s.stored == nil {

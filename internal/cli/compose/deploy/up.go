@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 // UpOptions has the flags of Up.
@@ -452,7 +453,7 @@ func (p *rollout) warnOfHostPorts(ctx context.Context) error {
 	current := podsByName(pods)
 	for _, e := range events.Items {
 		if current[e.InvolvedObject.Name] != nil {
-			p.out.warn("pod %s: %s", e.InvolvedObject.Name, e.Message)
+			p.out.warn("%s: %s", holderOf(current[e.InvolvedObject.Name]), report.InComposeTerms(e.Message))
 		}
 	}
 	return nil

@@ -33,7 +33,7 @@ const (
 type podCheck func([]*corev1.Pod) (bool, error)
 
 // errWatch marks the errors after which a watch begins anew.
-var errWatch = errors.New("watch the pods")
+var errWatch = errors.New("watch the containers")
 
 // podWatcher follows a project's pods, and hastens the end of pods that are being deleted.
 type podWatcher struct {
@@ -107,7 +107,7 @@ func (w *podWatcher) watchOneOff(ctx context.Context, pod *corev1.Pod, check fun
 	return w.watch(ctx, func(pods []*corev1.Pod) (bool, error) {
 		i := slices.IndexFunc(pods, func(other *corev1.Pod) bool { return other.UID == pod.UID })
 		if i < 0 {
-			return false, fmt.Errorf("pod %s was deleted", pod.Name)
+			return false, fmt.Errorf("container %s was removed", pod.Name)
 		}
 		return check(w.scope.oneOffInstance(pods[i]))
 	})
@@ -117,7 +117,7 @@ func (w *podWatcher) watchOneOff(ctx context.Context, pod *corev1.Pod, check fun
 // deleted.
 func (w *podWatcher) awaitGone(ctx context.Context, grace *int64, matches func(*corev1.Pod) bool) error {
 	began := time.Now()
-	progress := w.progress("waiting for pods to stop")
+	progress := w.progress("waiting for containers to stop")
 	defer progress.Done()
 	return w.watch(ctx, func(pods []*corev1.Pod) (bool, error) {
 		var names []string
@@ -131,7 +131,7 @@ func (w *podWatcher) awaitGone(ctx context.Context, grace *int64, matches func(*
 				limit += time.Duration(*seconds) * time.Second
 			}
 			if time.Since(began) > limit {
-				return false, fmt.Errorf("pod %s has not stopped after %v: see `wherry why pod/%[1]s -n %[3]s`",
+				return false, fmt.Errorf("container %s has not stopped after %v: see `wherry status -n %s`",
 					pod.Name, limit, w.scope.namespace)
 			}
 		}

@@ -63,7 +63,7 @@ func (p *pod) newHook(s types.ServiceConfig, hook types.ContainerSpec, name stri
 	want := ofPod(s.ContainerSpec)
 	for key, value := range ofPod(hook) {
 		if !reflect.DeepEqual(value, want[key]) {
-			r.refuse(key, "the hook runs in the service's pod, and cannot have another value", "set it for the service")
+			r.refuse(key, "the hook shares this with its service, and cannot have another value", "set it for the service")
 		}
 	}
 	return p.newContainer(r, hook, name)

@@ -144,7 +144,8 @@ func (c *container) mountDockerVolume(s *storage, m mount) {
 	var claim Claim
 	switch {
 	case m.Source == "" && c.pod.replicas() > 1:
-		c.warn("volumes", "each replica has its own "+m.Target+", which ends with its pod", "use a named volume for data that must last")
+		c.warn("volumes", "each replica has its own "+m.Target+", which ends with its container",
+			"use a named volume for data that must last")
 		c.copyImageFiles(m, c.mountVolume(m.Target, corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}, vm))
 		return
 	case m.Source == "":
@@ -164,7 +165,7 @@ func (c *container) mountDockerVolume(s *storage, m mount) {
 	}
 	name := claim.Object.Name
 	if claim.External && s.opts.Draft && s.existing(name) == nil {
-		c.warn("volumes", "the pod waits until the claim "+name+" exists, which is the external volume "+config.Name, "create it")
+		c.warn("volumes", "the service waits until the claim "+name+" exists, which is the external volume "+config.Name, "create it")
 	}
 	if volume := c.mountVolume(name, claimSource(name), vm); s.fillable(name) {
 		c.copyImageFiles(m, volume)

@@ -97,10 +97,10 @@ func (w *networks) checkAddresses(s types.ServiceConfig, n network) {
 		switch {
 		case address == "":
 		case n.shared:
-			w.about(s.Name).refuse(key, "a pod cannot have a fixed address in a shared network",
+			w.about(s.Name).refuse(key, "a container cannot have a fixed address in a shared network",
 				"remove it, and reach the service by its name; for the LAN, publish ports or use `network_mode: host`")
 		case w.mentions(address):
-			w.about(s.Name).refuse(key, "the project uses "+address+", but a pod cannot have a fixed address",
+			w.about(s.Name).refuse(key, "the project uses "+address+", but a container cannot have a fixed address",
 				"replace the address by the name "+s.Name)
 		}
 	}

@@ -110,9 +110,9 @@ func (p *pod) addDependencies(s types.ServiceConfig) {
 			r.refuse("depends_on", "the service "+name+" is not enabled", "enable its profile with --profile")
 		case other == nil || other.replicas() == 0:
 		case slices.Contains(dependenciesFirst(other.after, func(p *pod) []*pod { return p.after }), p):
-			r.warn("depends_on", "the service starts before "+name+", which waits for a service in the same pod", "")
+			r.warn("depends_on", "the service starts before "+name+", which waits for a service that shares its network", "")
 		case d.Condition == types.ServiceConditionCompletedSuccessfully && len(other.members) > 1:
-			r.refuse("depends_on", name+" shares its pod with other services, so the pod does not end", "give it a network of its own")
+			r.refuse("depends_on", name+" shares its network with other services, which do not end with it", "give it a network of its own")
 		default:
 			p.after = append(p.after, other)
 			p.dependsOn = append(p.dependsOn, Dependency{

@@ -151,12 +151,12 @@ func (p *pod) place(s types.ServiceConfig, c corev1.Container) {
 		c.ReadinessProbe = nil
 		c.Lifecycle = nil
 		if len(s.PostStart)+len(s.PreStop) > 0 {
-			r.refuse("post_start", "a service that must end before others in its pod start cannot have hooks", "use `pre_start`")
+			r.refuse("post_start", "a service that must end before others on its network_mode start cannot have hooks", "use `pre_start`")
 		}
 	case owner || awaitedBy(joiners, s.Name, ""):
 		c.RestartPolicy = new(corev1.ContainerRestartPolicyAlways)
 		if policy == corev1.RestartPolicyNever {
-			r.warn("restart", "the service is restarted, because others in its pod depend on it", "")
+			r.warn("restart", "the service is restarted, because others share its network, and depend on it", "")
 		}
 		if c.ReadinessProbe != nil && awaitedBy(joiners, s.Name, types.ServiceConditionHealthy) {
 			c.StartupProbe = c.ReadinessProbe.DeepCopy()

@@ -177,7 +177,7 @@ func (c *container) mountExistingSecret(key, name, target string, mode *int32) {
 	if !isSecretKey(name) {
 		name = secret
 	}
-	c.warn(key, "the pod waits until the Secret "+secret+" exists",
+	c.warn(key, "the service waits until the Secret "+secret+" exists",
 		fmt.Sprintf("create it with `wherry -n %s create secret generic %s --from-file=%s=FILE`", c.pod.opts.Namespace, secret, name))
 	// Naming the item makes the pod wait for the key too.
 	volume := &corev1.SecretVolumeSource{SecretName: secret, DefaultMode: mode, Items: []corev1.KeyToPath{{Key: name, Path: name}}}

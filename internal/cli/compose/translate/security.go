@@ -213,7 +213,8 @@ func (p *pod) shareNamespaces() {
 		if s.UserNSMode == "host" {
 			p.spec.HostUsers = new(true)
 		} else if s.UserNSMode != "" {
-			r.refuse("userns_mode", "only `host` is supported", "remove it; the setting default-user-namespaces gives pods their own users")
+			r.refuse("userns_mode", "only `host` is supported",
+				"remove it; the setting default-user-namespaces gives containers their own users")
 		}
 		if s.Uts != "" && s.Uts != "host" {
 			r.refuse("uts", "only `host` is supported", "remove it")
@@ -231,12 +232,12 @@ func (p *pod) namespaceMode(key string, mode func(types.ServiceConfig) string) (
 		case refers && p.podOf[other] == p:
 			shared = true
 		case refers:
-			r.refuse(key, mode(s)+" is in another pod", "join that service with `network_mode: service:NAME` too")
+			r.refuse(key, mode(s)+" has a network of its own", "join that service with `network_mode: service:NAME` too")
 		case host && mode(s) != "host":
 			r.refuse(key, "a service that shares the network has `"+key+": host`, which would apply to this one too",
 				"set it in both or neither")
 		case mode(s) == "none", mode(s) == "private" && len(p.members) > 1:
-			r.warn(key, "ignored, because the containers of a pod share one namespace", "")
+			r.warn(key, "ignored, because services that share a network share this too", "")
 		case !slices.Contains([]string{"", "host", "private", "shareable"}, mode(s)):
 			r.refuse(key, mode(s)+" is not supported", "remove it")
 		}

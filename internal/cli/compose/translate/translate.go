@@ -122,7 +122,7 @@ func (r reporter) warn(key, problem, remedy string) {
 func (t *translation) makeNamespace() {
 	name := t.opts.Namespace
 	if len(validation.IsDNS1123Label(name)) > 0 {
-		t.about("").refuse("name", "the namespace "+name+" is invalid", "choose another name with -p")
+		t.about("").refuse("name", "the name "+name+" is invalid", "choose another name with -p")
 	}
 	t.out.Namespace = &corev1.Namespace{TypeMeta: core("Namespace"), ObjectMeta: t.meta(name)}
 	t.out.Namespace.Namespace = ""
