@@ -33,7 +33,7 @@ services:
 	}
 	const status = "wherry status -n mended || true"
 	const logs = "wherry compose -p mended logs my_site"
-	see("compose up -d; compose ps", "Service my_site  http://", "URLS", "http://")
+	see("compose up -d; compose ps", "Service my_site  http://", "->8000/tcp, http://")
 	see("! wherry ps; ! wherry logs my_site", "wherry compose ps", logs)
 	see("! compose -f compose.yaml -f typo.yaml up -d", "typo.yaml:2", `did you mean "environment"`)
 

@@ -147,17 +147,13 @@ func (c *composeCommands) printContainers(rows []deploy.Container, format string
 	}
 	const commandWidth = 20
 	w := newTable(c.Out)
-	columns := []string{"NAME", "IMAGE", "COMMAND", "SERVICE", "CREATED", "STATUS", "PORTS"}
-	if slices.ContainsFunc(rows, func(row deploy.Container) bool { return len(row.URLs) > 0 }) {
-		columns = append(columns, "URLS")
-	}
-	printRow(w, columns...)
+	fmt.Fprintln(w, "NAME\tIMAGE\tCOMMAND\tSERVICE\tCREATED\tSTATUS\tPORTS")
 	for _, row := range rows {
 		if command := []rune(row.Command); len(command) > commandWidth && !noTrunc {
 			row.Command = string(command[:commandWidth-1]) + "…"
 		}
-		cells := []string{row.Name, row.Image, strconv.Quote(row.Command), row.Service, row.RunningFor, row.Status, row.Ports}
-		printRow(w, append(cells, strings.Join(row.URLs, " "))[:len(columns)]...)
+		ports := strings.Trim(row.Ports+", "+strings.Join(row.URLs, ", "), ", ") // scripts expect Docker's columns
+		printRow(w, row.Name, row.Image, strconv.Quote(row.Command), row.Service, row.RunningFor, row.Status, ports)
 	}
 	return w.Flush()
 }
