@@ -153,7 +153,9 @@ func (p *Project) Follow(ctx context.Context, o LogOptions, abort func(Exit) boo
 			exit := Exit{c.Name, int(c.exit().ExitCode)}
 			if o.selects(c) {
 				<-copied[id]
-				p.out.printf("%s exited with code %d", c.shortName(c.index), exit.Code)
+				if err := p.out.printLog(fmt.Sprintf("%s exited with code %d", c.shortName(c.index), exit.Code)); err != nil {
+					return false, err
+				}
 			}
 			awaited := len(o.Started) == 0 || slices.Contains(o.Started, c.Name)
 			if awaited && abort(exit) {

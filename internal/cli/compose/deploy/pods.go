@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -66,11 +67,23 @@ func instances(w *workload, s service, pods []*corev1.Pod) []instance {
 	if len(staying) >= max(w.Replicas, 1) {
 		chosen = staying
 	}
+	slices.SortStableFunc(chosen, byAddress)
 	var out []instance
 	for i, pod := range chosen {
 		out = append(out, instance{service: s, pod: pod, index: i + 1, status: containerStatus(pod, s.Container)})
 	}
 	return out
+}
+
+// byAddress orders replicas. A replica keeps its address with its files, so it has the same index after a restart.
+// Pods that have no address yet come last.
+func byAddress(a, b *corev1.Pod) int {
+	first, errFirst := netip.ParseAddr(a.Status.PodIP)
+	second, errSecond := netip.ParseAddr(b.Status.PodIP)
+	if errFirst != nil || errSecond != nil {
+		return second.Compare(first)
+	}
+	return first.Compare(second)
 }
 
 // shortName returns the name of a container in logs.

@@ -2,7 +2,10 @@ package deploy
 
 import (
 	"context"
+	"slices"
 	"testing"
+
+	corev1 "k8s.io/api/core/v1"
 )
 
 func TestRemoveStopped(t *testing.T) {
@@ -19,4 +22,13 @@ func TestRemoveStopped(t *testing.T) {
 	w.has("deployments", "db", "web")
 	w.must(w.project().RemoveStopped(t.Context(), nil, true))
 	w.has("deployments", "db")
+}
+
+func TestReplicasAreOrderedByAddress(t *testing.T) {
+	addresses := []string{"", "10.0.0.10", "10.0.0.9"}
+	pod := func(address string) *corev1.Pod { return &corev1.Pod{Status: corev1.PodStatus{PodIP: address}} }
+	slices.SortFunc(addresses, func(a, b string) int { return byAddress(pod(a), pod(b)) })
+	if want := []string{"10.0.0.9", "10.0.0.10", ""}; !slices.Equal(addresses, want) {
+		t.Errorf("got %q, want %q", addresses, want)
+	}
 }

@@ -136,6 +136,9 @@ func (c *container) mountSecret(key, dir string, ref types.FileReferenceConfig, 
 		target = path.Join(dir, target)
 	}
 	var mode *int32
+	if source.File == "" {
+		mode = new(int32(0o444)) // Docker's default
+	}
 	namesOwner := ref.UID != "" || ref.GID != "" // the file belongs to root, so the mode could lock that owner out
 	if ref.Mode != nil && source.File == "" && !namesOwner {
 		mode = new(int32(*ref.Mode & 0o777))
