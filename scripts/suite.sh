@@ -190,7 +190,7 @@ suite_compose() {
 	gotest 60m "$RUN" ./e2e/{shared,suites}
 }
 
-# RUN selects projects of e2e/judge/scenarios. RECORD=1 writes the answers.
+# RUN selects projects of e2e/parity/scenarios. RECORD=1 writes the answers.
 suite_docker() {
 	$MAKE deps-test helpers
 	scripts/docker.sh "$cache/docker"

@@ -5,12 +5,12 @@ import (
 
 	"github.com/wherry-project/wherry/e2e/fixture"
 	"github.com/wherry-project/wherry/e2e/harness"
-	"github.com/wherry-project/wherry/e2e/judge"
+	"github.com/wherry-project/wherry/e2e/parity"
 	"github.com/wherry-project/wherry/internal/testbed"
 	"github.com/wherry-project/wherry/internal/testkit/hostguard"
 )
 
-// TestDockerAnswers runs the scenarios of e2e/judge under Docker's engine, in a host without Wherry.
+// TestDockerAnswers runs the scenarios of e2e/parity under Docker's engine, in a host without Wherry.
 func TestDockerAnswers(t *testing.T) {
 	env := "dir='" + input(t, "WHERRY_DOCKER", "docker") + "'; " +
 		`export PATH="$dir/usr/bin:$dir/usr/sbin:$PATH" DOCKER_CONFIG=/run/docker-config; `
@@ -18,7 +18,7 @@ func TestDockerAnswers(t *testing.T) {
 	fixture.Engine{
 		Compose: env + `exec docker-compose "$@"`,
 		Load:    env + "docker load",
-		Check:   judge.CheckDocker,
+		Check:   parity.CheckDocker,
 		Boot: func(d *harness.Cluster) {
 			d.On("n1", "", hostguard.Command(map[string]string{
 				"kernel/keys/root_maxkeys":  "1000000",
@@ -31,5 +31,5 @@ func TestDockerAnswers(t *testing.T) {
 			d.Log(d.Soon("n1", "", "sh", "-c",
 				env+"docker version -f 'Docker {{.Server.Version}}' || ! tail /run/dockerd.log"))
 		},
-	}.Judge(&harness.Cluster{T: t, Bed: bed})
+	}.RunScenarios(&harness.Cluster{T: t, Bed: bed})
 }

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/wherry-project/wherry/e2e/judge"
+	"github.com/wherry-project/wherry/e2e/parity"
 )
 
 // TestCgroupsLikeDocker compares the limits of Compose services with Docker's, on cgroup v2. Only there can the kernel kill
@@ -13,12 +13,12 @@ func TestCgroupsLikeDocker(t *testing.T) {
 	m := newLAN(t).machines(1)[0]
 	cluster(m, m)
 	m.run("test -e /sys/fs/cgroup/cgroup.controllers")
-	guest := judge.Machine{
-		Compose: judge.WherryCompose,
+	guest := parity.Machine{
+		Compose: parity.WherryCompose,
 		Bash: func(script string) (string, error) {
 			return m.try("bash -c '" + strings.ReplaceAll(script, "'", `'\''`) + "'")
 		},
 		Patience: patience,
 	}
-	judge.CheckWherry(t, judge.Cgroups, guest.Run(t, judge.Cgroups))
+	parity.CheckWherry(t, parity.Cgroups, guest.Run(t, parity.Cgroups))
 }

@@ -1,4 +1,4 @@
-// Probe tells what a container sees. The scenarios of e2e/judge run it under Docker and under Wherry.
+// Probe tells what a container sees. The scenarios of e2e/parity run it under Docker and under Wherry.
 //
 //	probe report                      prints facts, a line each; the first word is the topic
 //	probe serve [PORT [DNS_ADDRESS]]  prints the report and "ready", and serves until SIGTERM

@@ -1,4 +1,4 @@
-// Package judge runs the same scenarios under Docker and under Wherry. docs/compose-differences.md explains it.
+// Package parity runs the same scenarios under Docker and under Wherry. docs/compose-differences.md explains it.
 //
 // A file in scenarios/ is one project. Its sections run in order, and begin with one of these lines:
 //
@@ -11,7 +11,7 @@
 //
 // Scripts have the functions of prelude.sh. An answer must not depend on the machine or on its load. answers/PROJECT.docker has
 // Docker's answers, and answers/PROJECT.wherry has Wherry's where they differ, so that a known difference hides no new one.
-package judge
+package parity
 
 import (
 	"fmt"
@@ -137,7 +137,7 @@ func sections(text string) []section {
 }
 
 func path(t *testing.T, name string) string {
-	return filepath.Join(reference.Root(t), "e2e", "judge", name)
+	return filepath.Join(reference.Root(t), "e2e", "parity", name)
 }
 
 func read(t *testing.T, name string) string {
