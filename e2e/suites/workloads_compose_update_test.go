@@ -114,7 +114,7 @@ func TestComposeFollowsTag(t *testing.T) {
 	open := startUpdatedProject(d, "open", service+"volumes: [./files:/data], ports: ['8099:80']}}")
 	for _, p := range []updatedProject{secluded, open} {
 		p.release("two")
-		p.Do("wherry image outdated -n " + p.name)
+		p.plainly("wherry image outdated -n " + p.name)
 		p.runs("two on one two", "app")
 		p.Do("compose up -d --wait", "app-1  Running")
 		p.release("bad")

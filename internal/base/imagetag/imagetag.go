@@ -3,6 +3,7 @@
 package imagetag
 
 import (
+	"bytes"
 	"cmp"
 	"regexp"
 	"slices"
@@ -54,6 +55,20 @@ func Successors(current string, tags []string) map[Step][]string {
 		all[step] = append(all[step], v.tag)
 	}
 	return all
+}
+
+// Pattern returns a tag with # for each number. A successor has the same pattern, which is a quick way to thin out a long list.
+func Pattern(tag string) string {
+	var pattern []byte
+	for _, c := range []byte(tag) {
+		switch {
+		case c < '0' || c > '9':
+			pattern = append(pattern, c)
+		case !bytes.HasSuffix(pattern, []byte("#")):
+			pattern = append(pattern, '#')
+		}
+	}
+	return string(pattern)
 }
 
 // SameSeries reports whether two versions of one pattern differ only in their third or later numbers.
@@ -121,7 +136,7 @@ func parse(tag string) (version, bool) {
 	count := strings.Count(parts[2], ".") + 1
 	return version{
 		tag:     tag,
-		pattern: re.number.ReplaceAllString(tag, "#"),
+		pattern: Pattern(tag),
 		release: numbers[:count],
 		variant: numbers[count:],
 	}, true

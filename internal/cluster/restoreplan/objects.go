@@ -293,9 +293,9 @@ func warnOfMovedTags(p *planner, present, next api.Object) {
 		switch pin := then[name]; {
 		case cmp.Or(now[name].ID, pin.ID) == pin.ID:
 		case pin.Digest != "":
-			p.ops.Warn("the next `up` updates %s again, unless the file says `image: %s`", name, pin.Reference(name))
+			p.ops.Warn("the next `up` uses the present image of %s, unless the file says `image: %s`", name, pin.Reference(name))
 		default:
-			p.ops.Warn("the next `up` updates %s again, unless you build or import the former image", name)
+			p.ops.Warn("the next `up` uses the present image of %s, unless you build or import the former image", name)
 		}
 	}
 }

@@ -33,8 +33,8 @@ func (a *attempt) transfer(ctx context.Context) error {
 			failures = append(failures, hostdirs.Describe(step.Name())+": "+step.Failure)
 		}
 		ended = ended && step.Ended()
-		a.Mixed = a.Mixed || step.Done || a.hasDeletedClaim(*step)
-		if step.Failure != "" && !a.hasDeletedClaim(*step) {
+		a.Mixed = a.Mixed || step.Done || hasDeletedClaim(a.snap, a.namespace, *step)
+		if step.Failure != "" && !hasDeletedClaim(a.snap, a.namespace, *step) {
 			step.Replaced = ""
 		}
 	}
@@ -119,8 +119,8 @@ func (a *attempt) submit(ctx context.Context, step *restorerecord.Step) (err err
 }
 
 // hasDeletedClaim reports whether the undelete of a step has deleted the claim that it replaces.
-func (a *attempt) hasDeletedClaim(step restorerecord.Step) bool {
-	claim := a.snap.Lookup(api.Key{Resource: "persistentvolumeclaims", Namespace: a.namespace, Name: step.Claim})
+func hasDeletedClaim(snap *store.Snapshot, namespace string, step restorerecord.Step) bool {
+	claim := snap.Lookup(api.Key{Resource: "persistentvolumeclaims", Namespace: namespace, Name: step.Claim})
 	intact := claim != nil && claim.GetUID() == step.Request.Replaces && claim.GetDeletionTimestamp() == nil
 	return step.Request.Replaces != "" && !intact
 }
@@ -143,7 +143,7 @@ func (a *attempt) cancel(ctx context.Context) error {
 		case !t.Active():
 			_, err := transfers.Ref{Volume: v.Name, ID: t.ID}.Outcome(t)
 			a.Plan.Steps[i].Done = err == nil
-		case mayDeleteClaim || a.hasDeletedClaim(step):
+		case mayDeleteClaim || hasDeletedClaim(a.snap, a.namespace, step):
 			awaited = step.Claim
 		default:
 			if _, err := a.write.Update(ctx, claims.GiveUp(v, restorerecord.Cancelled)); err != nil {

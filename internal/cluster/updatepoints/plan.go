@@ -165,6 +165,19 @@ func isServed(snap *store.Snapshot) bool {
 	return served && snapshots.Defined(snap)
 }
 
+// allowsHostPaths reports whether Pod Security lets the pods of a namespace mount paths of a node.
+func allowsHostPaths(snap *store.Snapshot, name string) bool {
+	namespace := snap.Lookup(api.Key{Resource: "namespaces", Name: name})
+	if namespace == nil {
+		return false
+	}
+	level, own := namespace.GetLabels()["pod-security.kubernetes.io/enforce"]
+	if !own {
+		level = settings.Read(snap).DefaultPodSecurityLevel
+	}
+	return level == "privileged"
+}
+
 // planDirectories adds the directories that backups would have. Other paths, such as a library of films, are not the project's own.
 func (m Maker) planDirectories(ctx context.Context, snap *store.Snapshot, p *Plan) error {
 	nodeOf := map[string]string{}
@@ -187,6 +200,8 @@ func (m Maker) planDirectories(ctx context.Context, snap *store.Snapshot, p *Pla
 		case slices.ContainsFunc(p.directories, func(d hostdirs.Directory) bool { return beneath.Within(path, d.Path) }):
 		case nodeOf[path] == "":
 			p.leaveOut(path, "backups leave it out too")
+		case !allowsHostPaths(snap, p.namespace): // Pod Security refuses pods, but a template can name any path
+			p.leaveOut(path, "Pod Security gives the project no paths of the node")
 		case !hasNode:
 			p.leaveOut(path, "its node was removed")
 		default:

@@ -113,16 +113,16 @@ func (l *Log) drop(snap *store.Snapshot, match func(point) bool) (dropped []poin
 	if err != nil {
 		return nil, err
 	}
-	var kept []point
+	var retained []point
 	for _, p := range l.Points {
 		needed := restores.Find(func(r *restorerecord.Restore) bool { return !r.Closed() && r.Plan.Source.Restore == p.ID }) != nil
 		if match(p) && !needed {
 			dropped = append(dropped, p)
 		} else {
-			kept = append(kept, p)
+			retained = append(retained, p)
 		}
 	}
-	l.Points = kept
+	l.Points = retained
 	return dropped, nil
 }
 

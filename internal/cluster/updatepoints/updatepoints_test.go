@@ -198,8 +198,17 @@ func TestPointAfterDown(t *testing.T) {
 			p.Fatal(err)
 		}
 		p.commit(store.Change{Op: store.Delete, Key: api.Key{Resource: "deployments.apps", Namespace: "shop", Name: "db"}})
-		p.expect("objects", namesOf(must(restorerecord.Replaced(p.state(), p.update("db", "")))), "db=2")
+		id := p.update("db", "")
+		p.expect("objects", namesOf(must(restorerecord.Replaced(p.state(), id))), "db=2")
 		p.createNamespace("second")
 		p.expect("what a later namespace inherits", append(p.planFor("db").Data(), p.ids()...))
+	})
+}
+
+func TestTemplateGetsNoPathThatPodSecurityForbids(t *testing.T) {
+	inProject(t, func(p *project) {
+		labels := map[string]string{projects.ProjectLabel: "shop", "pod-security.kubernetes.io/enforce": "baseline"}
+		p.put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", UID: "first", Labels: labels}})
+		p.expect("data", p.planFor("app").Data())
 	})
 }

@@ -140,9 +140,6 @@ func Stored(snap *store.Snapshot, selected func(api.Key) bool) ([]*wherryv1.Imag
 			updates = append(updates, describe(s.workload, s.workload.stillValid(s.result))...)
 		}
 	}
-	for _, u := range updates {
-		problems.NameInProject(snap, u.GetWorkload(), u.GetContainer())
-	}
 	return ordered(updates), nil
 }
 
@@ -181,8 +178,10 @@ func describe(w *workload, r result) []*wherryv1.ImageUpdate {
 	}
 	var updates []*wherryv1.ImageUpdate
 	for _, f := range r.Findings {
+		subject := &wherryv1.Subject{Kind: w.kind, Namespace: w.key.Namespace, Name: w.key.Name}
+		problems.NameInProject(w.snap, subject, f.Container)
 		updates = append(updates, &wherryv1.ImageUpdate{
-			Workload:   &wherryv1.Subject{Kind: w.kind, Namespace: w.key.Namespace, Name: w.key.Name},
+			Workload:   subject,
 			Container:  f.Container,
 			Image:      f.Image,
 			Digest:     cmp.Or(f.Moved, &move{}).To,

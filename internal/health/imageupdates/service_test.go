@@ -92,7 +92,7 @@ func TestDataOfAServiceReturnOnlyIfNoClientReachesIt(t *testing.T) {
 	}
 }
 
-func TestServiceRunsAgainAfterItsRestorePoint(t *testing.T) {
+func TestServiceResumesAfterItsRestorePoint(t *testing.T) {
 	hang := func(ctx context.Context) error {
 		<-ctx.Done()
 		runtime.Goexit() // a dead leader cleans nothing up

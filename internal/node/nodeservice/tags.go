@@ -36,8 +36,13 @@ func (s Images) FindNewerTags(ctx context.Context, r *internalv1.FindNewerTagsRe
 	ctx, cancel := context.WithTimeout(ctx, listTagsTimeout)
 	defer cancel()
 	logins := wellFormedLogins(r.GetDockerConfigs())
+	patterns := map[string]bool{}
+	for _, use := range r.GetTags() {
+		patterns[imagetag.Pattern(use.GetTag())] = true
+	}
+	mayFollow := func(tag string) bool { return patterns[imagetag.Pattern(tag)] && imagetag.IsVersion(tag) }
 	var versions []string
-	visit := func(page []string) { versions = append(versions, filter.Slice(page, imagetag.IsVersion)...) }
+	visit := func(page []string) { versions = append(versions, filter.Slice(page, mayFollow)...) }
 	truncated, err := s.Store.ListTags(ctx, r.GetRepository(), visit, logins...)
 	if err != nil {
 		return &internalv1.FindNewerTagsResponse{Failure: registryFailure(err)}, nil

@@ -2,13 +2,11 @@ package podworker
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/projects"
-	"github.com/wherry-project/wherry/internal/runtime/images"
 )
 
 // reference returns how to find the image that a name stands for in a pod. A Compose service keeps its image when the tag moves, or it
@@ -19,22 +17,16 @@ func (l *puller) reference(pod *corev1.Pod, name string) (ref string, available 
 		return name, true
 	}
 	img, present := l.images.Lookup(pin.ID)
+	// Any pod can have a pin, so it must not lead past the policies that check the names of a pod's images.
+	isOwn := present && img.ID == pin.ID && img.HasHad(name)
 	switch {
-	case pin.Digest != "" && !(present && img.Imported):
-		return pin.Reference(name), true
-	case present && (img.Imported || !isOfOtherRepository(img, name)):
+	case isOwn && (img.Imported || pin.Digest == ""):
 		return pin.ID, true
+	case pin.Digest != "":
+		return pin.Reference(name), true
 	default:
 		return name, false
 	}
-}
-
-// isOfOtherRepository reports whether an image was pulled, but not from the repository of a name. A pin must not lead past the
-// policies that judge a pod by the names of its images.
-func isOfOtherRepository(img images.Image, name string) bool {
-	parsed, err := images.ParseReference(name)
-	matches := func(digest string) bool { return err == nil && strings.HasPrefix(digest, parsed.Name()+"@") }
-	return len(img.RepoDigests) > 0 && !slices.ContainsFunc(img.RepoDigests, matches)
 }
 
 func reportLostImage(p *podRecord, c *container) {

@@ -23,8 +23,9 @@ func (s imagesByID) Lookup(ref string) (images.Image, bool) {
 
 func TestPinnedImageOutlastsItsTag(t *testing.T) {
 	l := &puller{images: imagesByID{all: map[string]images.Image{
-		"built":   {},
-		"foreign": {RepoDigests: []string{"evil.test/app@sha256:1"}},
+		"built":   {ID: "built", FormerTags: []string{"docker.io/library/app:latest"}},
+		"alias":   {ID: "built", FormerTags: []string{"docker.io/library/app:latest"}},
+		"foreign": {ID: "foreign", RepoTags: []string{"evil.test/app:latest"}, Imported: true},
 	}}}
 	for _, tt := range []struct {
 		name, pins, want string
@@ -35,6 +36,7 @@ func TestPinnedImageOutlastsItsTag(t *testing.T) {
 		{"built, and built again", "app=built", "built", true},
 		{"built, and removed", "app=gone", "app", false},
 		{"of another repository", "app=foreign", "app", false},
+		{"a name in place of an ID", "app=alias", "app", false},
 		{"another name", "other=built", "app", true},
 	} {
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{projects.ImagesAnnotation: tt.pins}}}

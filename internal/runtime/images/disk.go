@@ -136,6 +136,7 @@ func (d *disk) image(r *record) Image {
 		Size:        r.Size,
 		Layers:      d.lowers(r.chains()),
 		Config:      r.Config,
+		FormerTags:  r.Former,
 		Created:     r.Created,
 		Imported:    len(r.Imported) > 0,
 	}

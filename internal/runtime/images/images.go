@@ -76,6 +76,7 @@ func (a Auth) anonymous() bool { return a.Username+a.Password+a.IdentityToken+a.
 type Image struct {
 	ID          string   // digest of the config, sha256:…
 	RepoTags    []string // docker.io/library/busybox:latest
+	FormerTags  []string // tags that have moved to other images
 	RepoDigests []string // docker.io/library/busybox@sha256:…
 	Size        int64    // size of the transferred blobs, in bytes
 	Layers      []string // lower directories for overlayfs, topmost first
@@ -113,6 +114,12 @@ func (i Image) Called(ref string) bool {
 	}
 	name, err := ParseReference(ref)
 	return err == nil && (&record{Tags: i.RepoTags, Digests: i.RepoDigests}).called(name)
+}
+
+// HasHad reports whether the image has a name with a tag, or has lost it to another image.
+func (i Image) HasHad(ref string) bool {
+	name, err := ParseReference(ref)
+	return err == nil && slices.Contains(slices.Concat(i.RepoTags, i.FormerTags), name.tagged())
 }
 
 // Names returns all names of the image, digests first, as in a Node's status.

@@ -28,6 +28,7 @@ type record struct {
 	MediaType string          `json:"mediaType"`
 	Documents []string        `json:"documents,omitempty"` // further manifests and indexes, which prove Digests to other nodes
 	Tags      []string        `json:"tags,omitempty"`
+	Former    []string        `json:"former,omitempty"` // tags that have moved to other images
 	Digests   []string        `json:"digests,omitempty"`
 	Imported  []string        `json:"imported,omitempty"`  // names under which it was imported
 	Stamp     string          `json:"stamp,omitempty"`     // of the files from which a built-in image was made

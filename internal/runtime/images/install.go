@@ -131,6 +131,7 @@ func (all records) enter(fresh *record, n naming) *record {
 	for id, other := range all { // a pull takes a tag from an imported image, but the image stays imported
 		c := *other
 		c.Tags = without(other.Tags, n.tags)
+		c.Former = union(other.Former, without(other.Tags, c.Tags))
 		c.Imported = without(other.Imported, n.imported)
 		all[id] = &c
 	}

@@ -128,3 +128,19 @@ func TestListTags(t *testing.T) {
 		})
 	}
 }
+
+func TestImageRemembersItsFormerTag(t *testing.T) {
+	b := newBench(t)
+	load := func(user string) Image {
+		spec := two()
+		spec.User = user
+		must(b.Import(t.Context(), archiveOf(t, "app:1", must(testimage.Build(spec))(t))))(t)
+		img, _ := b.Lookup("app:1")
+		return img
+	}
+	first := load("a")
+	load("b")
+	if img, _ := b.Lookup(first.ID); img.Called("app:1") || !img.HasHad("app:1") || img.HasHad("app:2") {
+		t.Errorf("the first image has the tags %q and the former tags %q, want only the former tag app:1", img.RepoTags, img.FormerTags)
+	}
+}

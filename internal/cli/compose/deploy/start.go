@@ -275,6 +275,8 @@ func (c instance) delay() string {
 		return report.InComposeTerms(scheduled.Message)
 	case c.waitingReason() == "PodInitializing":
 		return "waiting for its hooks or dependencies"
+	case c.waitingReason() == "CrashLoopBackOff" && c.exit() != nil:
+		return fmt.Sprintf("exited (%d), and restarts", c.exit().ExitCode)
 	case waiting != nil:
 		return strings.TrimSuffix(waiting.Reason+": "+report.InComposeTerms(waiting.Message), ": ")
 	case c.status.State.Running != nil && !c.status.Ready:
