@@ -31,7 +31,8 @@ func (c *composeCommands) cp() *cobra.Command {
 		Short: "Copy files between a service's running container and this machine",
 		Long: "Copy a file or directory between a service's running container and this machine. The image needs no program for that. " +
 			"DIRECTORY/. stands for the contents of a directory, and - for a tar archive on standard input or output.\n\n" +
-			"Files in the container keep the numbers of their owners. Files on this machine belong to you, and lose setuid and setgid.",
+			"Files in the container keep the numbers of their owners. Files on this machine belong to you, and lose setuid and setgid. " +
+			"A destination on this machine must not lead through a symbolic link.",
 		Example: "  wherry compose cp db:/tmp/dump.sql .\n  wherry compose cp ./site/. web:/usr/share/nginx/html",
 		Args:    cobra.ExactArgs(2),
 	}
@@ -108,7 +109,7 @@ func (c *composeCommands) copyFrom(ctx context.Context, container deploy.Running
 }
 
 func (c *composeCommands) copyTo(ctx context.Context, container deploy.RunningContainer, job copyJob) error {
-	to := filecopy.Destination{Path: job.destination, Chown: container.RootOwnsFiles, SetID: true}
+	to := filecopy.Destination{Path: job.destination, Chown: container.RootOwnsFiles, SetID: true, FollowLinks: true}
 	if job.archive && container.UID != 0 {
 		to.Owner = &filecopy.Owner{UID: container.UID, GID: container.GID}
 	}

@@ -16,7 +16,7 @@ func (n *Node) newService() nodeservice.Service {
 		Streams: nodeservice.Streams{
 			Runtime:        n.parts.Runtime,
 			Info:           n.info,
-			StartForClient: n.startForClient,
+			StartForClient: n.pods.startForClient,
 			Pods:           n.Pods,
 			LogDir:         n.cfg.LogDir,
 			Ended:          n.endedLogs,
@@ -47,12 +47,4 @@ func (n *Node) info(ctx context.Context, uid, container string) (podworker.Info,
 
 func (n *Node) sandboxList(ctx context.Context) ([]runtime.Sandbox, error) {
 	return n.parts.Runtime.List(ctx)
-}
-
-func (n *Node) startForClient(ctx context.Context, uid, container string) error {
-	w := n.pods.worker(uid)
-	if w == nil {
-		return apierr.New(apierr.ErrNotFound, "pod %s is not on node %s", uid, n.cfg.Name)
-	}
-	return w.StartForClient(ctx, container)
 }

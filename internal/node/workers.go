@@ -8,6 +8,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/node/eviction"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/node/shutdown"
@@ -206,4 +207,12 @@ func (s *podSet) startLocked(pod *corev1.Pod, pw *podworker.Worker) {
 			delete(s.workers, uid)
 		}
 	})
+}
+
+func (s *podSet) startForClient(ctx context.Context, uid, container string) error {
+	w := s.worker(uid)
+	if w == nil {
+		return apierr.New(apierr.ErrNotFound, "pod %s is not on this node", uid)
+	}
+	return w.StartForClient(ctx, container)
 }

@@ -24,6 +24,8 @@ type Destination struct {
 	// Chown gives the files to Owner or, if that is nil, to their owners in the archive.
 	Chown bool   `json:"chown,omitempty"`
 	Owner *Owner `json:"owner,omitempty"`
+	// FollowLinks allows symbolic links in Path. Outside a container, an earlier copy may have planted such a link.
+	FollowLinks bool `json:"followLinks,omitempty"`
 	// SetID keeps the bits setuid and setgid.
 	SetID bool `json:"setID,omitempty"`
 }
@@ -64,6 +66,9 @@ func (d Destination) Unpack(archive io.Reader, warnings io.Writer) error {
 
 // target returns the path of the copy.
 func (d Destination) target(isDir bool) (string, error) {
+	if link := firstLink(d.Path); link != "" && !d.FollowLinks {
+		return "", fmt.Errorf("%s is a symbolic link, which an earlier copy may have made; remove it, or name the real path", link)
+	}
 	existing, err := filepath.EvalSymlinks(d.Path)
 	if errors.Is(err, fs.ErrNotExist) {
 		namesDir := strings.HasSuffix(strings.TrimSuffix(filepath.ToSlash(d.Path), "."), "/")
@@ -84,6 +89,19 @@ func (d Destination) target(isDir bool) (string, error) {
 		return "", fmt.Errorf("%s is neither a directory nor a regular file; choose another destination", d.Path)
 	}
 	return existing, nil
+}
+
+// firstLink returns the first part of a path that is a symbolic link, or "". The links in / belong to the system, as /tmp on macOS.
+func firstLink(name string) string {
+	prefix := ""
+	for part := range strings.SplitAfterSeq(filepath.ToSlash(name), "/") {
+		prefix = filepath.Join(prefix, part)
+		info, err := os.Lstat(prefix)
+		if err == nil && info.Mode()&fs.ModeSymlink != 0 && filepath.Dir(prefix) != "/" {
+			return prefix
+		}
+	}
+	return ""
 }
 
 // unpacker extracts one archive below root.

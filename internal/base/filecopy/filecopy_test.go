@@ -91,3 +91,19 @@ func TestHostileArchiveChangesOnlyItsTarget(t *testing.T) {
 		})
 	}
 }
+
+func TestLinkOfAnEarlierCopyIsNotFollowed(t *testing.T) {
+	for _, to := range []string{"dst/file", "dst/dir", "dst/dir/", "dst/dir/.", "dst/dir/old", "dst/dir/src/../old"} {
+		t.Run(to, func(t *testing.T) {
+			enterTree(t)
+			var archive bytes.Buffer
+			must(t, os.Symlink("../old", "dst/file"), os.Symlink("..", "dst/dir"), Source{Path: "src/file"}.Pack(&archive, io.Discard))
+			d := Destination{Path: to, Name: "old"}
+			if err := d.Unpack(bytes.NewReader(archive.Bytes()), io.Discard); err == nil {
+				t.Error("the copy has followed the link")
+			}
+			d.FollowLinks = true
+			must(t, d.Unpack(&archive, io.Discard))
+		})
+	}
+}

@@ -33,7 +33,7 @@ func TestAnotherUserNeedsTheRightToCreatePods(t *testing.T) {
 	}
 }
 
-func TestPoliciesSeeTheWholeProcess(t *testing.T) {
+func TestPoliciesSeeUserAndVariables(t *testing.T) {
 	pods := &podstreams.Pods{
 		Identify:  func(context.Context) (api.User, error) { return api.User{Name: "joe"}, nil },
 		Authorize: func(api.User, api.Target, string) error { return nil },

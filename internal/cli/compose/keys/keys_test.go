@@ -63,7 +63,7 @@ services:
     runtime: runsc
     pids_limit: 5
     networks: {lan: {ipv4_address: 10.0.0.2, aliases: [b]}}
-    deploy: {resources: {reservations: {devices: [{capabilities: [gpu]}]}}}
+    deploy: {resources: {reservations: {generic_resources: [{discrete_resource_spec: {kind: gpu, value: 1}}]}}}
     volumes: ["/a:/a", "/b:/b:z"]
     pre_start: [{command: x, cpuset: "1"}]
 networks: {lan: {driver: macvlan}, fine: {driver: bridge, ipam: {}}}
@@ -81,7 +81,7 @@ volumes: {nas: {driver: rclone}}
 	}
 	want := []string{
 		" networks.lan.driver", " volumes.nas.driver",
-		"odd.one deploy.resources.reservations.devices", "odd.one runtime",
+		"odd.one deploy.resources.reservations.generic_resources", "odd.one runtime",
 		" and", "odd.one networks.lan.ipv4_address", "odd.one pids_limit", "odd.one volumes.bind.selinux", "odd.one pre_start.cpuset",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
