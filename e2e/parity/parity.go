@@ -30,8 +30,9 @@ const Cgroups = "cgroups"
 // Reboot is the project that restarts the machine, and so cannot run beside others.
 const Reboot = "reboot"
 
-// WherryCompose is Machine.Compose for Wherry. Its volumes are small, because they reserve their size.
-const WherryCompose = `[ "$1" != up ] || { shift; set -- up --size 32Mi "$@"; }; exec wherry compose "$@"`
+// WherryCompose is Machine.Compose for Wherry. Its volumes are small, because they reserve their size. Garbage collection
+// would be a third of the cost of a short command.
+const WherryCompose = `[ "$1" != up ] || { shift; set -- up --size 32Mi "$@"; }; GOGC=off GOMEMLIMIT=256MiB exec wherry compose "$@"`
 
 // failed ends the answer of a script that has failed.
 const failed = "(failed)"
