@@ -9,8 +9,8 @@ import (
 	"github.com/wherry-project/wherry/internal/testbed"
 )
 
-// TestComposeUserMendsByStatus installs an application, breaks it in three ways and mends it, as somebody who knows only Compose.
-func TestComposeUserMendsByStatus(t *testing.T) {
+// TestComposeUserRepairsByStatus installs an application, breaks it in three ways and mends it, as somebody who knows only Compose.
+func TestComposeUserRepairsByStatus(t *testing.T) {
 	t.Parallel()
 	c := fixture.NewComposeDir(&harness.Cluster{T: t, Bed: harness.Shared.Testbed}, testbed.Client, "mended", map[string]string{
 		"compose.yaml": `

@@ -39,10 +39,13 @@ func asProject() patch {
 	}
 }
 
-var kubernetesWords = regexp.MustCompile(`(?i)\b(pod|deployment|namespace)| (edit|set|scale|rollout) (\w+/|image|resources|undo)`)
+var kubernetesWords = regexp.MustCompile(`(?i)\b(pod|deployment|namespace)| (edit|delete) (job|service|ingress)/`)
 
-// TestProjectsHearOnlyOfCompose gives a Compose project every fault of the fixtures.
-func TestProjectsHearOnlyOfCompose(t *testing.T) {
+// aboutDRA matches the cases with ResourceClaims, which no Compose file has.
+var aboutDRA = regexp.MustCompile(`device|ResourceClaim|DRA`)
+
+// TestProjectsGetComposeTerms gives a Compose project every fault of the fixtures.
+func TestProjectsGetComposeTerms(t *testing.T) {
 	want := openGolden(t, "compose.txt")
 	faults := readYAML[map[string]patch]("edges.yaml")
 	maps.Copy(faults, cases())
@@ -52,7 +55,7 @@ func TestProjectsHearOnlyOfCompose(t *testing.T) {
 		delete(fault, "like")
 		var shown []string
 		for _, p := range broken(t, asProject(), cases()[like], fault).Problems(Everything, "") {
-			if p.Object.Project == "" || strings.Contains(name, "device") { // a Compose file has no ResourceClaims
+			if p.Object.Project == "" || aboutDRA.MatchString(name) {
 				continue
 			}
 			text := fmt.Sprintln(report.Name(p.Object), p.Reason, p.Cause, p.Advice, report.Command(p.Remedy))

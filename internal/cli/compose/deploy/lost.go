@@ -143,7 +143,7 @@ func (p *dataPlan) warnOfRenamedDirectory(c translate.Claim, other located) {
 		if m.Claim == c.Object.Name && slices.ContainsFunc(other.Mounts, same) {
 			p.found.warn("claim %s gets the files of %s, but project %s, whose directory %s is "+
 				"gone, has written its data to the claim %[5]s/%[1]s: if you have renamed that directory, "+
-				"run `wherry compose down`, and continue with `%s`", m.Claim, c.From, other.Project, dir, other.namespace,
+				"run `wherry compose down`, and continue with `%[6]s`", m.Claim, c.From, other.Project, dir, other.namespace,
 				translate.ShellLine("wherry", "compose", "-p", other.Project, "up", "-d"))
 		}
 	}

@@ -86,7 +86,7 @@ type Match struct {
 }
 
 // Named returns the projects and the services with a name, in a namespace or in all namespaces.
-func Named(ctx context.Context, kube kubernetes.Interface, namespace, name string) (wholeProjects, services []Match, err error) {
+func Named(ctx context.Context, kube kubernetes.Interface, namespace, name string) (named, services []Match, err error) {
 	all, err := records(ctx, kube, namespace)
 	if err != nil || len(all) == 0 {
 		return nil, nil, err
@@ -104,7 +104,7 @@ func Named(ctx context.Context, kube kubernetes.Interface, namespace, name strin
 	for _, r := range all {
 		match := Match{Project: r.Project, Namespace: r.namespace, Command: remedy.Compose(r.Project, r.namespace, !r.Named)}
 		if r.Project == name {
-			wholeProjects = append(wholeProjects, match)
+			named = append(named, match)
 		}
 		add := func(kind string, workload metav1.ObjectMeta) {
 			if workload.Namespace == r.namespace && slices.ContainsFunc(projects.ServicesOf(workload.Annotations), hasName) {
@@ -120,5 +120,5 @@ func Named(ctx context.Context, kube kubernetes.Interface, namespace, name strin
 			add(jobKind, j.ObjectMeta)
 		}
 	}
-	return wholeProjects, services, nil
+	return named, services, nil
 }

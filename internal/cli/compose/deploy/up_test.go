@@ -72,7 +72,7 @@ volumes: {data: {}}`, UpOptions{}),
 		"Docker socket", "--import=data", "allocated to pod blog/p", "--from-literal=allowed-unsafe-sysctls=net.ipv4.ip_forward`",
 		"vm.swappiness", "neither docker nor podman", "lacks absent2")
 	w.invalid = []string{"db", "data"}
-	w.refused(w.tryUp(shop, UpOptions{Empty: []string{All}}), "Service shop/db: the API refuses", "Deployment shop/db: ", "claim data: ")
+	w.refused(w.tryUp(shop, UpOptions{Empty: []string{All}}), "Service shop/db: the API refuses", "service db: ", "claim data: ")
 }
 
 func TestImages(t *testing.T) {

@@ -91,6 +91,7 @@ func (s *speller) check(key, value *yaml.Node, path, place string) {
 	known := s.known[path]
 	switch name := key.Value; {
 	case known == nil, key.Kind != yaml.ScalarNode, len(s.found) == maxMisspelt:
+	case path+name == "include": // the loader tolerates unknown keys there, so they do not explain its error
 	case name == "<<" && value.Kind == yaml.SequenceNode:
 		for _, merged := range value.Content {
 			s.walk(merged, path, place)
