@@ -44,7 +44,7 @@ func (n *Node) evict(pod *corev1.Pod, e eviction.Eviction) <-chan struct{} {
 	if e.Signal != "" && !podstate.Done(pod) {
 		n.metrics.evictions.WithLabelValues(e.Signal).Inc()
 	}
-	w.Evict(podworker.Eviction{Message: e.Message, Disrupted: e.Signal != "", FreesDisk: e.IsForDisk()})
+	w.Evict(podworker.Eviction{Message: e.Message, Disrupted: e.Signal != "", FreesDisk: e.FreesDisk})
 	return w.Freed()
 }
 

@@ -43,7 +43,13 @@ func (m *Monitor) collect(ctx context.Context, f filesystem, s signal, l level, 
 	}
 	if f.has(m.o.Dirs.Logs) && !enough() {
 		logs, err := endedLogs(m.o.Dirs.Logs, m.node.Pods(), list)
-		failed = errors.Join(failed, err, removeLogs(logs, s, l, enough))
+		archived, archiveErr := m.node.Instances.LogFiles()
+		for _, path := range archived {
+			if info, err := os.Stat(path); err == nil {
+				logs = append(logs, logFile{path, info})
+			}
+		}
+		failed = errors.Join(failed, err, archiveErr, removeLogs(logs, s, l, enough))
 	}
 	if f.has(m.o.Dirs.Images) && !enough() {
 		failed = errors.Join(failed, m.collectImages(ctx, images.Collection{Enough: enough, MinAge: imageMinAge}))

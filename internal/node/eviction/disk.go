@@ -100,7 +100,7 @@ func (s signal) of(d stats.Disk) int64 {
 // diskUsage measures the writable layers, logs and emptyDirs that the pods have on a file system, and the deleted files that they
 // hold open. Claims and hostPath volumes do not count, since they outlive an eviction.
 func (m *Monitor) diskUsage(ctx context.Context, f filesystem, s signal) ([]usage, error) {
-	_, all, err := f.read(s)
+	l, all, err := f.read(s)
 	if err != nil {
 		return nil, err
 	}
@@ -114,16 +114,27 @@ func (m *Monitor) diskUsage(ctx context.Context, f filesystem, s signal) ([]usag
 			u.containers[container] += n
 			failed = errors.Join(failed, err)
 		}
-		counted := map[string]bool{} // the runs of a container share a kept layer
 		add := func(root, dir, container string) {
-			if f.has(root) && !counted[dir] {
-				counted[dir] = true
+			if f.has(root) {
 				d, err := m.node.Disks.Usage(ctx, dir, 0)
 				count(container, d, err)
 			}
 		}
+		kept := map[string]bool{} // the runs of a container share a kept layer
 		for _, c := range sb.Containers {
-			add(m.o.Dirs.Containers, c.Upper, c.Name)
+			switch {
+			case !c.UpperKept:
+				add(m.o.Dirs.Containers, c.Upper, c.Name)
+			case f.has(m.o.Dirs.Containers) && !kept[c.Upper]:
+				kept[c.Upper] = true
+				// No backup has these files, so they must not go for a shortage that something else has caused.
+				d, err := m.node.Disks.Usage(ctx, c.Upper, 0)
+				failed = errors.Join(failed, err)
+				if s.of(d) >= l.threshold {
+					count(c.Name, d, nil)
+					u.discards = true
+				}
+			}
 			if c.State == runtime.Running {
 				d, err := m.o.Meter.Deleted(ctx, c.Cgroup, f.dirs[0], f.has(m.o.Dirs.Containers))
 				count(c.Name, d, ignoreGone(err))
@@ -163,9 +174,9 @@ func (m *Monitor) explain(ctx context.Context, f filesystem, s signal, l level, 
 		}
 	}
 	add(pods, "pods", nil)
-	if dirs := m.node.Instances.IdleDirs(); len(dirs) > 0 && f.has(m.o.Dirs.Containers) {
-		size, err := m.sizeOf(ctx, s, dirs)
-		add(size, "stopped Compose services (`wherry compose ls -a`; `down` removes them)", err)
+	if dir := m.node.Instances.LayersDir(); dir != "" && f.has(m.o.Dirs.Containers) {
+		d, err := m.node.Disks.Usage(ctx, dir, 0)
+		add(s.of(d), "the containers of Compose services, also stopped ones (`wherry compose down` removes them)", err)
 	}
 	if f.has(m.o.Dirs.Images) {
 		d, err := m.node.Disks.Usage(ctx, m.o.Dirs.Images, 0)
@@ -190,13 +201,4 @@ func (m *Monitor) explain(ctx context.Context, f filesystem, s signal, l level, 
 	}
 	return fmt.Sprintf("the file system of %s has %s free and needs %s. Nothing is left to collect, and no eviction would help. In use: %s",
 		dir, amount(l.available), amount(l.threshold), strings.Join(parts, ", "))
-}
-
-func (m *Monitor) sizeOf(ctx context.Context, s signal, dirs []string) (size int64, failed error) {
-	for _, dir := range dirs {
-		d, err := m.node.Disks.Usage(ctx, dir, 0)
-		size += s.of(d)
-		failed = errors.Join(failed, err)
-	}
-	return size, failed
 }

@@ -61,11 +61,8 @@ type Eviction struct {
 	Message string
 	// Signal is the kubelet's name of what the node lacks. It is empty if the pod has exceeded a limit of its own.
 	Signal string
-}
-
-// IsForDisk reports whether the node lacks disk space or inodes.
-func (e Eviction) IsForDisk() bool {
-	return signal(e.Signal) == diskAvailable || signal(e.Signal) == inodesFree
+	// FreesDisk means that the pod loses the writable layers that its successor would inherit.
+	FreesDisk bool
 }
 
 // Runtime lists the pods' sandboxes.

@@ -169,6 +169,20 @@ func TestSeparateDisks(t *testing.T) {
 	b.wantEvicted("talker nodefs.available")
 	left("[false true false false true false]")
 
+	// A kept layer counts only from a tenth of the disk.
+	pods, sandboxes := b.pods, b.sandboxes
+	b.pods = []*corev1.Pod{podOf("service", 0, 0)}
+	b.sandboxes = []runtime.Sandbox{{ID: "service", Containers: []runtime.Container{{Upper: data + "/kept", UpperKept: true}}}}
+	for megabytes, discards := range map[int]bool{3: false, 5: true} {
+		file := b.write(data+"/kept/file", size(megabytes))
+		got, err := b.diskUsage(t.Context(), filesystem{dirs: []string{b.o.Dirs.Containers}}, diskAvailable)
+		b.no(errors.Join(err, os.Remove(file)))
+		if got[0].discards != discards || (got[0].total > 0) != discards {
+			t.Errorf("a kept layer of %d MiB: got %+v; want it to count: %v", megabytes, got[0], discards)
+		}
+	}
+	b.pods, b.sandboxes = pods, sandboxes
+
 	b.write(data+"/backup", size(38))
 	check("has 1 MiB free and needs 4 MiB. Nothing is left to collect, and no eviction would help. In use: 0 MiB by pods, 0 MiB by images")
 	check("38 MiB by other files of the machine")

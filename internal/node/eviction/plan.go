@@ -67,6 +67,8 @@ type usage struct {
 	pod        *corev1.Pod
 	total      int64
 	containers map[string]int64 // by name; only for the message
+	// discards means that total includes kept layers.
+	discards bool
 }
 
 // action is the next step against a shortage. If it is zero, no step would help.
@@ -74,6 +76,7 @@ type action struct {
 	purgeTrash bool
 	evict      *corev1.Pod
 	message    string // of the evicted pod
+	discards   bool   // see usage
 }
 
 // plan chooses the next step against a shortage that remains after garbage collection. trash is what deleted volumes would free.
@@ -93,7 +96,7 @@ func plan(s signal, l level, pods []usage, trash int64) action {
 	goesBeforeTrash := func(u usage) bool { return trash == 0 || over(u) > 0 || podstate.Done(u.pod) }
 	switch {
 	case len(pods) > 0 && goesBeforeTrash(pods[0]):
-		return action{evict: pods[0].pod, message: message(s, l, pods[0])}
+		return action{evict: pods[0].pod, message: message(s, l, pods[0]), discards: pods[0].discards}
 	case trash > 0:
 		return action{purgeTrash: true}
 	}
@@ -146,6 +149,9 @@ func message(s signal, l level, u usage) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "The node was low on resource: %s. Threshold quantity: %s, available: %s. ",
 		s.resource(), s.format(l.threshold), s.format(max(l.available, 0)))
+	if u.discards {
+		b.WriteString("The container is replaced, and loses its files outside volumes. ")
+	}
 	if !s.inBytes() {
 		return b.String()
 	}

@@ -171,7 +171,8 @@ func (w *watch) relieve(ctx context.Context, g gauge, l level, key string) error
 			continue
 		}
 		evicted[a.evict.UID] = true
-		wake.Wait(ctx, w.node.Evict(a.evict, Eviction{Message: a.message, Signal: string(g.signal)}), time.After(evictionTimeout))
+		freed := w.node.Evict(a.evict, Eviction{Message: a.message, Signal: string(g.signal), FreesDisk: a.discards})
+		wake.Wait(ctx, freed, time.After(evictionTimeout))
 	}
 	return nil
 }

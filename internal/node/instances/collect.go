@@ -58,14 +58,13 @@ func (s *Store) disown(k key, ended bool) (garbage []string, err error) {
 	r := s.snapshot()[k]
 	switch {
 	case ended && r.Holder == "":
-		// The record goes first, so that no container starts on half of its files.
-		if err := os.RemoveAll(beneath.Join(s.cfg.Dir, k.name(), recordFile)); err != nil {
+		if err := s.removeRecord(k); err != nil {
 			return nil, err
 		}
 		r = record{}
 		s.set(k, r)
-	case r.ID == "":
-		return nil, nil // the record is damaged, and a running container may use any of the directories
+	case r.unreadable != nil:
+		return nil, nil // a running container may use any of the directories
 	}
 	for _, parent := range s.dirsOf(k) {
 		entries, err := os.ReadDir(parent)

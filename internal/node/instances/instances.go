@@ -23,7 +23,9 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"sync"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -95,7 +97,7 @@ func New(cfg Config) *Store { return &Store{cfg: cfg, due: wake.New(), records: 
 // EraseLogs removes the logs of all instances from a directory of pods' logs.
 func EraseLogs(logDir string) error { return os.RemoveAll(filepath.Join(logDir, keptLogs)) }
 
-// Acquire gives a pod the free instance of its service with the lowest number, or a new instance. It does nothing if the pod has an
+// Acquire gives a pod a free instance of its service, or a new instance. It does nothing if the pod has an
 // instance already, or belongs to no service.
 func (s *Store) Acquire(pod *corev1.Pod) error {
 	if _, held := s.Of(pod); held || s == nil {
@@ -117,13 +119,17 @@ func (s *Store) Acquire(pod *corev1.Pod) error {
 	for k, r := range all {
 		// A replica that is no longer wanted would otherwise keep its files and its image until `down`.
 		surplus := k.Owner == owner && k != chosen && r.Holder == ""
-		if surplus && r.Template != template {
+		if surplus && r.Template != template && r.unreadable == nil {
 			if err := s.save(k, r.renewed(template)); err != nil {
 				return err
 			}
 		}
 	}
 	r := all[chosen]
+	if r.unreadable != nil { // fail closed: a new record would make the files garbage
+		return fmt.Errorf("%w; restart noded to read it again, or remove the container with `wherry compose down %s`",
+			r.unreadable, owner.Service)
+	}
 	if r.Template != template {
 		r = r.renewed(template)
 		s.due.Send()
@@ -133,23 +139,32 @@ func (s *Store) Acquire(pod *corev1.Pod) error {
 	return s.save(chosen, r)
 }
 
-// choose returns the instance for a new pod of a service.
+// choose returns the instance for a new pod of a service: the free instance that has run last, or else a new instance. After a service
+// was scaled down, that is not always the one with the lowest number.
 func choose(all map[key]record, owner Owner, active map[string]bool) (key, error) {
-	k := key{owner, 1}
-	for all[k].Holder != "" {
-		if !active[all[k].Holder] {
+	var free []key
+	inNamespace := 0
+	for k, r := range all {
+		if k.NamespaceUID == owner.NamespaceUID {
+			inNamespace++
+		}
+		switch {
+		case k.Owner != owner:
+		case r.Holder == "":
+			free = append(free, k)
+		case !active[r.Holder]:
 			return key{}, ErrPredecessor
 		}
-		k.number++
 	}
-	others := 0
-	for other := range all {
-		if other != k && other.NamespaceUID == owner.NamespaceUID {
-			others++
-		}
+	if len(free) > 0 {
+		return slices.MaxFunc(free, func(a, b key) int { return cmp.Or(all[a].released.Compare(all[b].released), b.number-a.number) }), nil
 	}
-	if others >= MaxPerNamespace {
+	if inNamespace >= MaxPerNamespace {
 		return key{}, ErrLimit
+	}
+	k := key{owner, 1}
+	for all[k].Holder != "" {
+		k.number++
 	}
 	return k, nil
 }
@@ -157,8 +172,9 @@ func choose(all map[key]record, owner Owner, active map[string]bool) (key, error
 // templateOf returns a hash that differs between two pods if the later pod replaces the containers.
 func templateOf(pod *corev1.Pod) string {
 	return shortHash(fmt.Sprintf("%q %q %q %v",
-		pod.Annotations[projects.CreationAnnotation],
-		pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey],
+		// Only the output of `wherry compose convert` lacks the annotation.
+		cmp.Or(pod.Annotations[projects.CreationAnnotation], pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey]),
+		pod.Annotations[projects.ImagesAnnotation],
 		podstate.Images(&corev1.Pod{Spec: corev1.PodSpec{InitContainers: pod.Spec.InitContainers, Containers: pod.Spec.Containers}}),
 		ptr.Deref(pod.Spec.HostUsers, true), // files are of no use with other owners
 	))
@@ -232,12 +248,19 @@ func (s *Store) Release(pod *corev1.Pod, discard bool) error {
 	}
 	r.Holder = ""
 	if discard {
-		r = r.renewed(r.Template)
-	}
-	s.set(k, r)
-	if discard {
+		if err := s.removeRecord(k); err != nil {
+			return err
+		}
+		s.set(k, r.renewed(r.Template))
 		return s.collect()
 	}
+	if pod.Name != "" { // otherwise the pod has ended under an earlier noded
+		r.released = time.Now()
+		if err := os.Chtimes(s.recordPath(k), r.released, r.released); err != nil {
+			s.cfg.Log.Warn("record the stop of a Compose service failed", "service", k.Service, "err", err)
+		}
+	}
+	s.set(k, r)
 	s.due.Send() // the Service may be gone already
 	return nil
 }
@@ -272,14 +295,20 @@ func (s *Store) Images() map[string]api.Key {
 	return users
 }
 
-// IdleDirs returns the directories with the writable layers that no pod holds.
-func (s *Store) IdleDirs() (dirs []string) {
-	for k, r := range s.snapshot() {
-		if r.Holder == "" {
-			dirs = append(dirs, beneath.Join(s.cfg.Dir, k.name()))
-		}
+// LayersDir returns the directory with all writable layers, or "" if there are no instances.
+func (s *Store) LayersDir() string {
+	if len(s.snapshot()) == 0 {
+		return ""
 	}
-	return dirs
+	return s.cfg.Dir
+}
+
+// LogFiles returns the files with the logs of earlier runs. They may be removed at any time.
+func (s *Store) LogFiles() ([]string, error) {
+	if s == nil {
+		return nil, nil
+	}
+	return filepath.Glob(filepath.Join(s.cfg.LogDir, keptLogs, "*/*/*/*"))
 }
 
 func (s *Store) heldBy(pod *corev1.Pod) (key, record, bool) {

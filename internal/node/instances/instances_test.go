@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"testing"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -53,6 +54,7 @@ func (b *bed) restartNoded() {
 
 func newPod(uid, creation string) *corev1.Pod {
 	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{
+		Name:        uid,
 		UID:         types.UID(uid),
 		Annotations: map[string]string{projects.CreationAnnotation: creation},
 	}}
@@ -85,6 +87,9 @@ func TestSuccessorInherits(t *testing.T) {
 		{name: "reboot", files: true, address: true, between: func(b *bed, first, _ *corev1.Pod) {
 			b.restartNoded()
 			b.must(b.Release(first, false))
+		}},
+		{name: "rollout restart", files: true, address: true, between: func(_ *bed, _, next *corev1.Pod) {
+			next.Labels = map[string]string{appsv1.DefaultDeploymentUniqueLabelKey: "other"}
 		}},
 		{name: "Services not known yet", files: true, address: true, between: func(b *bed, _, _ *corev1.Pod) {
 			b.known = false
@@ -147,6 +152,9 @@ func TestFilesOfARunningContainerStay(t *testing.T) {
 	b.owners = owners
 	b.must(os.WriteFile(filepath.Join(layer, "../..", recordFile), []byte("{"), 0o600))
 	b.restartNoded()
+	if err := b.Acquire(newPod("next", "c")); err == nil {
+		t.Error("a pod starts although the record is damaged")
+	}
 	b.must(b.collect())
 	if !exists(layer) {
 		t.Fatal("the layer was removed because its record is damaged")
@@ -176,9 +184,13 @@ func TestReplicasShareNoFiles(t *testing.T) {
 		t.Errorf("the successor uses %s, want %s", got, other)
 	}
 	b.must(errors.Join(b.Release(first, false), b.Release(third, false)))
+	if got, _ := b.run(second); got != other {
+		t.Errorf("after scaling down, the service restarts on %s, want %s", got, other)
+	}
+	b.must(b.Release(second, false))
 	b.run(newPod("replacement", "later"))
 	b.must(b.collect())
-	if exists(other) {
+	if exists(a) {
 		t.Error("the files of the surplus replica outlive the replacement")
 	}
 }

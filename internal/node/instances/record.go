@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/beneath"
@@ -35,7 +36,7 @@ func parseKey(name string) (key, bool) {
 	return k, err == nil && k.name() == name
 }
 
-// record is the content of recordFile. It is zero if the file is missing or damaged.
+// record is the content of recordFile. It has no ID if the file is missing or unreadable.
 type record struct {
 	Instance
 	Namespace string `json:"namespace"`
@@ -43,6 +44,10 @@ type record struct {
 	Template string `json:"template"`
 	// Holder is the UID of a pod, or empty.
 	Holder string `json:"holder,omitempty"`
+
+	// released is when the last holder has stopped. It is stored as the time of the file.
+	released   time.Time
+	unreadable error
 }
 
 // renewed returns the record of a replacement, which has the same addresses but no files.
@@ -63,9 +68,9 @@ func (s *Store) Load() error {
 		if !ok {
 			continue
 		}
-		r, err := readRecord(beneath.Join(s.cfg.Dir, k.name(), recordFile))
+		r, err := readRecord(s.recordPath(k))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			s.cfg.Log.Error("read the container of a Compose service failed; its next start replaces it", "service", k.Service, "err", err)
+			r.unreadable = fmt.Errorf("read the record of the container: %w", err)
 		}
 		s.set(k, r)
 	}
@@ -77,7 +82,11 @@ func readRecord(file string) (record, error) {
 	if err != nil {
 		return record{}, err
 	}
-	var r record
+	info, err := os.Stat(file)
+	if err != nil {
+		return record{}, err
+	}
+	r := record{released: info.ModTime()}
 	if err := json.Unmarshal(text, &r); err != nil {
 		return record{}, err
 	}
@@ -92,7 +101,7 @@ func (s *Store) save(k key, r record) error {
 		err = os.MkdirAll(dir, 0o700) // only root may enter: containers can create set-user-ID programs
 	}
 	if err == nil {
-		err = atomicfile.Write(filepath.Join(dir, recordFile), text, 0o600)
+		err = atomicfile.Write(s.recordPath(k), text, 0o600)
 	}
 	if err != nil {
 		return fmt.Errorf("record the container of service %s: %w", k.Service, err)
@@ -100,3 +109,15 @@ func (s *Store) save(k key, r record) error {
 	s.set(k, r)
 	return nil
 }
+
+// removeRecord comes before the removal of an instance's files, so that no container starts on half of them after a power failure.
+func (s *Store) removeRecord(k key) error {
+	if err := os.Remove(s.recordPath(k)); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return atomicfile.Sync(filepath.Dir(s.recordPath(k)))
+}
+
+func (s *Store) recordPath(k key) string { return beneath.Join(s.cfg.Dir, k.name(), recordFile) }

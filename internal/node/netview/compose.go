@@ -34,15 +34,14 @@ type Container struct {
 // ComposeNetworks returns the networks of each container, by the UID of its pod. A project's own networks come before the shared ones.
 //
 // The node's own containers resolve from the moment in which they are attached, as in Docker. Only those on other nodes wait for their
-// endpoints.
+// endpoints. Any user can label a pod, so only the namespaces count that an administrator has made projects.
 func (v *View) ComposeNetworks(containers []Container) map[string][]*dns.Network {
 	networks := v.serviceNames(containers)
 	out := map[string][]*dns.Network{}
 	for _, c := range containers {
 		for _, label := range slices.Sorted(maps.Keys(c.Pod.Labels)) { // projects.NetworkLabelPrefix sorts first
-			key := networkOf(c.Pod.Namespace, label)
-			n := networks[key]
-			if n == nil || !v.mayJoin(c.Pod.Namespace, key) {
+			n := networks[networkOf(c.Pod.Namespace, label)]
+			if n == nil || !v.projects[c.Pod.Namespace] {
 				continue
 			}
 			out[string(c.Pod.UID)] = append(out[string(c.Pod.UID)], n)
@@ -60,31 +59,21 @@ func (v *View) ComposeNetworks(containers []Container) map[string][]*dns.Network
 	return out
 }
 
-// mayJoin reports whether the pods and Services of a namespace count in a network. Any user can label a pod, but only an administrator
-// can make a namespace a project.
-func (v *View) mayJoin(namespace string, n networkKey) bool {
-	return n.namespace == namespace || v.projects[namespace]
-}
-
 // serviceNames returns all networks, with the names that their Services list.
 func (v *View) serviceNames(containers []Container) map[networkKey]*dns.Network {
 	local := map[Name][]netip.Addr{}
-	present := map[string]bool{}
 	for _, c := range containers {
 		service := Name{c.Pod.Namespace, c.Pod.Labels[projects.ServiceLabel]}
 		local[service] = append(local[service], c.Addresses...)
-		present[c.Pod.Namespace] = true
 	}
 	networks := map[networkKey]*dns.Network{}
 	for name, s := range v.services.byName {
-		if !v.projects[s.Namespace] && !present[s.Namespace] {
+		if !v.projects[s.Namespace] {
 			continue
 		}
+		all := slices.Concat(local[name], v.remoteEndpoints(s))
 		for _, m := range projects.MembershipsOf(s) {
 			key := networkOf(s.Namespace, m.Label)
-			if !v.mayJoin(s.Namespace, key) {
-				continue
-			}
 			n := networks[key]
 			if n == nil {
 				n = &dns.Network{
@@ -94,7 +83,6 @@ func (v *View) serviceNames(containers []Container) map[networkKey]*dns.Network 
 				}
 				networks[key] = n
 			}
-			all := slices.Concat(local[name], v.remoteEndpoints(s))
 			for _, alias := range m.Names {
 				room := maxAnswers - len(n.Addresses[alias])
 				n.Addresses[alias] = append(n.Addresses[alias], all[:min(len(all), room)]...)

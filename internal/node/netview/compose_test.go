@@ -30,7 +30,7 @@ func TestComposeNamesStayInTheirNetworks(t *testing.T) {
 		{"shop", "app", []string{front, back}, "app db web"},
 		{"shop", "db", []string{back}, "app db"},
 		{"blog", "wiki", []string{back, proxy}, "web wiki"},
-		{"tenant", "intruder", []string{back, proxy}, "intruder"},
+		{"tenant", "intruder", []string{back, proxy}, ""},
 	}
 	var containers []Container
 	for i, tt := range tests {

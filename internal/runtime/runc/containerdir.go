@@ -54,7 +54,7 @@ func (s *sandbox) makeContainerDir(id string) (string, error) {
 	if !writable.Full(err) {
 		return dir, os.MkdirAll(dir, 0o700)
 	}
-	s.r.log.Warn("the disk is full; the container's writable layer is in memory", "sandbox", s.id, "container", id)
+	s.r.log.Warn("the disk is full; the container's directory is in memory", "sandbox", s.id, "container", id)
 	dir = shim.ContainerDir(s.runDir, id)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err

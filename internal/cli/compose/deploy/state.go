@@ -64,8 +64,7 @@ func wasCreatedByUp(o *object) bool { return projects.Created(o.GetKind(), o.Get
 // isCopy reports whether an object has taken its labels from one that Up has written. The output of convert is no copy.
 func isCopy(o *object) bool { return o.GetLabels()[projects.CreatedLabel] != "" && !wasCreatedByUp(o) }
 
-// state is what the cluster has in the project's namespace, whoever has created it, and the project's Services in
-// the namespaces of shared networks.
+// state is what the cluster has in the project's namespace, whoever has created it.
 type state struct {
 	namespace *corev1.Namespace // nil if it does not exist
 	stored    *corev1.ConfigMap // the record's; nil if it does not exist
