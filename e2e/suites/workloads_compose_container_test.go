@@ -26,7 +26,7 @@ services:
 	const (
 		identity = "compose exec app busybox tail -n 1 /etc/hosts"
 		history  = "compose logs --no-log-prefix app | xargs"
-		kept     = "/var/lib/wherry/noded/instances"
+		retained = "/var/lib/wherry/noded/instances"
 	)
 	c.Do("compose up -d")
 	first := c.Do(identity)
@@ -75,6 +75,6 @@ services:
 	if now := c.Do(identity, strings.Fields(first)[0]+"\t"); now == first {
 		t.Errorf("the replacement has its predecessor's host name: %s", now)
 	}
-	c.Do("ls "+kept+"; compose down", "_app_1")
-	c.Await("echo left: $(find "+kept+" /var/log/pods/.kept -mindepth 1).", "left: .")
+	c.Do("ls "+retained+"; compose down", "_app_1")
+	c.Await("echo left: $(find "+retained+" /var/log/pods/.retained -mindepth 1).", "left: .")
 }

@@ -158,6 +158,7 @@ func TestBackupList(t *testing.T) {
 			"mail spool 0 never never needs attention",
 			"",
 			"Repository: n1:/mnt",
+			"No backup has the files that a container keeps outside its volumes.",
 			"Warning: it has failed",
 			"Warning: /srv/mail, to which namespace mail writes, is not backed up",
 			"To back up a directory, " + addDirectory + ".",
@@ -168,6 +169,7 @@ func TestBackupList(t *testing.T) {
 			"wiki n2:/srv/wiki 0 never never ended; stays until `wherry backup forget`",
 			"",
 			"Repository: n1:/mnt",
+			"No backup has the files that a container keeps outside its volumes.",
 		}},
 	} {
 		var out strings.Builder

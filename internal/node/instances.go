@@ -1,8 +1,6 @@
 package node
 
 import (
-	"path/filepath"
-
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
@@ -13,17 +11,6 @@ import (
 
 // InstancesDir, in the data directory, has the files that the containers of Compose services keep outside their volumes.
 const InstancesDir = "instances"
-
-func (n *Node) newInstances() *instances.Store {
-	return instances.New(instances.Config{
-		Dir:     filepath.Join(n.cfg.DataDir, InstancesDir),
-		LogDir:  n.cfg.LogDir,
-		OwnerOf: n.cache.serviceOf,
-		Owners:  n.services,
-		Active:  n.activePods,
-		Log:     n.log,
-	})
-}
 
 // serviceOf implements instances.Config.OwnerOf. No eviction frees the files of a stopped service, so only the projects that an
 // administrator has set up may keep files.
@@ -56,10 +43,10 @@ func (r *assignmentCache) services() map[instances.Owner]bool {
 	return all
 }
 
-// activePods implements instances.Config.Active.
-func (n *Node) activePods() map[string]bool {
+// active implements instances.Config.Active.
+func (s *podSet) active() map[string]bool {
 	uids := map[string]bool{}
-	for _, pod := range n.Pods() {
+	for _, pod := range s.list() {
 		uids[string(pod.UID)] = pod.DeletionTimestamp == nil && !podstate.Done(pod)
 	}
 	return uids

@@ -147,6 +147,10 @@ type Parts struct {
 	Log     *slog.Logger
 }
 
+func (p *Parts) listSandboxes(ctx context.Context) ([]runtime.Sandbox, error) {
+	return p.Runtime.List(ctx)
+}
+
 // Node runs one node of the cluster.
 type Node struct {
 	// Link is the session to the control plane.

@@ -6,7 +6,6 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/node/nodeservice"
 	"github.com/wherry-project/wherry/internal/node/podworker"
-	"github.com/wherry-project/wherry/internal/runtime"
 )
 
 // newService connects the service that the members call to the node's parts. The caller of New adds the
@@ -43,8 +42,4 @@ func (n *Node) info(ctx context.Context, uid, container string) (podworker.Info,
 		return podworker.Info{}, apierr.New(apierr.ErrNotFound, "pod %s is not on node %s", uid, n.cfg.Name)
 	}
 	return w.Info(ctx, container)
-}
-
-func (n *Node) sandboxList(ctx context.Context) ([]runtime.Sandbox, error) {
-	return n.parts.Runtime.List(ctx)
 }

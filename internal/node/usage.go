@@ -21,7 +21,7 @@ func (n *Node) newSampler() *usage.Sampler {
 		Machine:   n.parts.Machine,
 		Cgroup:    func(path string) (stats.Usage, error) { return n.parts.Cgroups.Cgroup(path) },
 		System:    n.cfg.SystemCgroups,
-		Sandboxes: n.sandboxList,
+		Sandboxes: n.parts.listSandboxes,
 		Pod:       n.pods.get,
 		Duration:  n.metrics.relist,
 		Interval:  n.metrics.interval,

@@ -11,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/events"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/imagesync"
+	"github.com/wherry-project/wherry/internal/node/instances"
 	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/node/podworker"
@@ -30,11 +31,18 @@ func New(cfg Config, parts Parts) *Node {
 		cache:         newAssignmentCache(cfg.Name, cfg.Members),
 		statusChanged: wake.New(),
 	}
-	n.instances = n.newInstances()
+	n.instances = instances.New(instances.Config{
+		Dir:     filepath.Join(cfg.DataDir, InstancesDir),
+		LogDir:  cfg.LogDir,
+		OwnerOf: n.cache.serviceOf,
+		Owners:  n.services,
+		Active:  func() map[string]bool { return n.pods.active() },
+		Log:     n.log,
+	})
 	n.imports = imagesync.New(imagesync.Config{
 		Node:      cfg.Name,
 		Store:     parts.Images,
-		Sandboxes: n.sandboxList,
+		Sandboxes: n.parts.listSandboxes,
 		Instances: n.instances,
 		Pods:      n.Pods,
 		Changed:   n.statusChanged,

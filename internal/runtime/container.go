@@ -220,9 +220,9 @@ type Container struct {
 	LogPath string
 	// Cgroup is the path of its cgroup below each hierarchy's mount.
 	Cgroup string
-	// Upper is the writable layer on the host. UpperKept means that it is in ContainerConfig.LayerDir.
-	Upper     string
-	UpperKept bool
+	// Upper is the writable layer on the host. UpperRetained means that it is in ContainerConfig.LayerDir.
+	Upper         string
+	UpperRetained bool
 	// UID, GID and Groups are the IDs with which the program runs.
 	UID, GID int
 	Groups   []int

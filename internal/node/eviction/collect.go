@@ -62,7 +62,7 @@ func (m *Monitor) collect(ctx context.Context, f filesystem, s signal, l level, 
 func removeEndedLayers(list []runtime.Sandbox) (failed error) {
 	for _, sb := range list {
 		for _, c := range sb.Containers {
-			if c.State == runtime.Exited && !c.UpperKept {
+			if c.State == runtime.Exited && !c.UpperRetained {
 				failed = errors.Join(failed, os.RemoveAll(c.Upper))
 			}
 		}

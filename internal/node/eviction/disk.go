@@ -120,13 +120,13 @@ func (m *Monitor) diskUsage(ctx context.Context, f filesystem, s signal) ([]usag
 				count(container, d, err)
 			}
 		}
-		kept := map[string]bool{} // the runs of a container share a kept layer
+		retained := map[string]bool{} // the runs of a container share a kept layer
 		for _, c := range sb.Containers {
 			switch {
-			case !c.UpperKept:
+			case !c.UpperRetained:
 				add(m.o.Dirs.Containers, c.Upper, c.Name)
-			case f.has(m.o.Dirs.Containers) && !kept[c.Upper]:
-				kept[c.Upper] = true
+			case f.has(m.o.Dirs.Containers) && !retained[c.Upper]:
+				retained[c.Upper] = true
 				// No backup has these files, so they must not go for a shortage that something else has caused.
 				d, err := m.node.Disks.Usage(ctx, c.Upper, 0)
 				failed = errors.Join(failed, err)

@@ -172,13 +172,13 @@ func TestSeparateDisks(t *testing.T) {
 	// A kept layer counts only from a tenth of the disk.
 	pods, sandboxes := b.pods, b.sandboxes
 	b.pods = []*corev1.Pod{podOf("service", 0, 0)}
-	b.sandboxes = []runtime.Sandbox{{ID: "service", Containers: []runtime.Container{{Upper: data + "/kept", UpperKept: true}}}}
+	b.sandboxes = []runtime.Sandbox{{ID: "service", Containers: []runtime.Container{{Upper: data + "/retained", UpperRetained: true}}}}
 	for megabytes, discards := range map[int]bool{3: false, 5: true} {
-		file := b.write(data+"/kept/file", size(megabytes))
+		file := b.write(data+"/retained/file", size(megabytes))
 		got, err := b.diskUsage(t.Context(), filesystem{dirs: []string{b.o.Dirs.Containers}}, diskAvailable)
 		b.no(errors.Join(err, os.Remove(file)))
 		if got[0].discards != discards || (got[0].total > 0) != discards {
-			t.Errorf("a kept layer of %d MiB: got %+v; want it to count: %v", megabytes, got[0], discards)
+			t.Errorf("a retained layer of %d MiB: got %+v; want it to count: %v", megabytes, got[0], discards)
 		}
 	}
 	b.pods, b.sandboxes = pods, sandboxes
@@ -260,13 +260,13 @@ func TestCgroups(t *testing.T) {
 	}
 }
 
-func TestKeptLayersAreNoGarbage(t *testing.T) {
-	plain, kept := t.TempDir(), t.TempDir()
+func TestRetainedLayersAreNoGarbage(t *testing.T) {
+	plain, retained := t.TempDir(), t.TempDir()
 	err := removeEndedLayers([]runtime.Sandbox{{Containers: []runtime.Container{
 		{State: runtime.Exited, Upper: plain},
-		{State: runtime.Exited, Upper: kept, UpperKept: true},
+		{State: runtime.Exited, Upper: retained, UpperRetained: true},
 	}}})
-	if got, want := exist(plain, kept), "[false true]"; err != nil || got != want {
-		t.Errorf("the plain and the kept layer exist: %s, %v; want %s", got, err, want)
+	if got, want := exist(plain, retained), "[false true]"; err != nil || got != want {
+		t.Errorf("the plain and the retained layer exist: %s, %v; want %s", got, err, want)
 	}
 }

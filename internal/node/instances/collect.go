@@ -100,5 +100,5 @@ func (s *Store) forget(k key) error {
 
 // dirsOf returns the directories of an instance. The directory by which Load finds the instance is the last.
 func (s *Store) dirsOf(k key) []string {
-	return []string{beneath.Join(s.cfg.LogDir, keptLogs, k.name()), beneath.Join(s.cfg.Dir, k.name())}
+	return []string{beneath.Join(s.cfg.LogDir, retainedLogs, k.name()), beneath.Join(s.cfg.Dir, k.name())}
 }

@@ -6,7 +6,7 @@
 //
 //	DIR/NAMESPACE-UID_SERVICE_NUMBER/instance.json
 //	DIR/NAMESPACE-UID_SERVICE_NUMBER/ID/CONTAINER/            the writable layer
-//	LOG-DIR/.kept/NAMESPACE-UID_SERVICE_NUMBER/ID/CONTAINER/  the logs of earlier runs
+//	LOG-DIR/.retained/NAMESPACE-UID_SERVICE_NUMBER/ID/CONTAINER/  the logs of earlier runs
 //
 // Files are discarded by giving the instance a new ID. Only Store.collect removes files.
 package instances
@@ -42,8 +42,8 @@ import (
 // beside the most pods that a node runs.
 const MaxPerNamespace = 100
 
-// keptLogs lies in the directory of the pods' logs, so that hard links can be made.
-const keptLogs = ".kept"
+// retainedLogs lies in the directory of the pods' logs, so that hard links can be made.
+const retainedLogs = ".retained"
 
 // The errors of Store.Acquire.
 var (
@@ -95,7 +95,7 @@ type Store struct {
 func New(cfg Config) *Store { return &Store{cfg: cfg, due: wake.New(), records: map[key]record{}} }
 
 // EraseLogs removes the logs of all instances from a directory of pods' logs.
-func EraseLogs(logDir string) error { return os.RemoveAll(filepath.Join(logDir, keptLogs)) }
+func EraseLogs(logDir string) error { return os.RemoveAll(filepath.Join(logDir, retainedLogs)) }
 
 // Acquire gives a pod a free instance of its service, or a new instance. It does nothing if the pod has an
 // instance already, or belongs to no service.
@@ -205,7 +205,7 @@ func (s *Store) Dirs(pod *corev1.Pod, container string) (layer, logs string) {
 	if !held {
 		return "", ""
 	}
-	return beneath.Join(s.cfg.Dir, k.name(), r.ID, container), beneath.Join(s.cfg.LogDir, keptLogs, k.name(), r.ID, container)
+	return beneath.Join(s.cfg.Dir, k.name(), r.ID, container), beneath.Join(s.cfg.LogDir, retainedLogs, k.name(), r.ID, container)
 }
 
 // Attached records the addresses and the user IDs that a pod has got.
@@ -308,7 +308,7 @@ func (s *Store) LogFiles() ([]string, error) {
 	if s == nil {
 		return nil, nil
 	}
-	return filepath.Glob(filepath.Join(s.cfg.LogDir, keptLogs, "*/*/*/*"))
+	return filepath.Glob(filepath.Join(s.cfg.LogDir, retainedLogs, "*/*/*/*"))
 }
 
 func (s *Store) heldBy(pod *corev1.Pod) (key, record, bool) {

@@ -32,7 +32,7 @@ func Archive(dir, archive string) error {
 	if err := os.Symlink(archive, filepath.Join(dir, archiveLink)); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	kept, err := archived(archive)
+	retained, err := archived(archive)
 	if err != nil {
 		return err
 	}
@@ -41,8 +41,8 @@ func Archive(dir, archive string) error {
 		return err
 	}
 	number := 0
-	if len(kept) > 0 {
-		number, err = strconv.Atoi(kept[len(kept)-1].Name())
+	if len(retained) > 0 {
+		number, err = strconv.Atoi(retained[len(retained)-1].Name())
 		if err != nil {
 			return err
 		}
@@ -52,7 +52,7 @@ func Archive(dir, archive string) error {
 		if err != nil {
 			return err
 		}
-		if info.Size() == 0 || indexOfFile(kept, info) >= 0 {
+		if info.Size() == 0 || indexOfFile(retained, info) >= 0 {
 			continue
 		}
 		number++
@@ -112,7 +112,7 @@ func prune(archive string) error {
 // openEarlier opens the archived files that precede the first file of a run, the oldest first.
 func openEarlier(first *os.File) ([]*os.File, error) {
 	archive := filepath.Join(filepath.Dir(first.Name()), archiveLink)
-	kept, err := archived(archive)
+	retained, err := archived(archive)
 	if err != nil {
 		return nil, err
 	}
@@ -120,11 +120,11 @@ func openEarlier(first *os.File) ([]*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if i := indexOfFile(kept, own); i >= 0 {
-		kept = kept[:i]
+	if i := indexOfFile(retained, own); i >= 0 {
+		retained = retained[:i]
 	}
 	var files []*os.File
-	for _, info := range kept {
+	for _, info := range retained {
 		switch f, err := os.Open(beneath.Join(archive, info.Name())); {
 		case err == nil:
 			files = append(files, f)

@@ -18,7 +18,7 @@ func (s *Syncer) startDNS(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.dns != nil {
-		s.dns.SetUpstreams(s.upstreams()) // DHCP may have changed the node's resolvers
+		s.dns.SetUpstreams(s.cfg.upstreams()) // DHCP may have changed the node's resolvers
 		s.dns.SetDomains(s.view.DNSForward())
 		return
 	}
@@ -38,7 +38,7 @@ func (s *Syncer) startDNS(ctx context.Context) {
 		s.netChanged.Retry()
 		return
 	}
-	if own := server.SetUpstreams(s.upstreams()); len(own) > 0 {
+	if own := server.SetUpstreams(s.cfg.upstreams()); len(own) > 0 {
 		s.cfg.Log.Warn("ignoring upstream resolvers that point to this DNS server", "resolvers", own)
 	}
 	server.SetDomains(s.view.DNSForward())
@@ -93,26 +93,26 @@ func (s *Syncer) dnsListenLocked() (out []netip.AddrPort) {
 }
 
 // nodeResolvConf reads the node's own resolv.conf; the result is empty if it cannot be read.
-func (s *Syncer) nodeResolvConf() dns.ResolvConf {
-	f, err := os.Open(s.cfg.ResolvConf)
+func (c *Config) nodeResolvConf() dns.ResolvConf {
+	f, err := os.Open(c.ResolvConf)
 	if err != nil {
-		s.cfg.Log.Warn("read the node's resolv.conf failed", "err", err)
+		c.Log.Warn("read the node's resolv.conf failed", "err", err)
 		return dns.ResolvConf{}
 	}
 	defer f.Close()
-	c, err := dns.ParseResolvConf(f)
+	conf, err := dns.ParseResolvConf(f)
 	if err != nil {
-		s.cfg.Log.Warn("read the node's resolv.conf failed", "err", err)
+		c.Log.Warn("read the node's resolv.conf failed", "err", err)
 	}
-	return c
+	return conf
 }
 
 // upstreams returns the resolvers for names outside the cluster.
-func (s *Syncer) upstreams() []netip.AddrPort {
-	if len(s.cfg.Upstreams) > 0 {
-		return s.cfg.Upstreams
+func (c *Config) upstreams() []netip.AddrPort {
+	if len(c.Upstreams) > 0 {
+		return c.Upstreams
 	}
-	return s.nodeResolvConf().Resolvers()
+	return c.nodeResolvConf().Resolvers()
 }
 
 // ResolvConf returns a pod's resolv.conf, and warnings about entries that were dropped.
@@ -129,10 +129,10 @@ func (s *Syncer) ResolvConf(pod *corev1.Pod) (string, []string) {
 		}
 	}
 	if hasResolver(pod) {
-		conf, warnings := dns.ForContainer(network.ResolverAddress(), cfg, s.nodeResolvConf())
+		conf, warnings := dns.ForContainer(network.ResolverAddress(), cfg, s.cfg.nodeResolvConf())
 		return conf.String(), warnings
 	}
-	conf, warnings := dns.ForPod(cfg, s.nodeResolvConf())
+	conf, warnings := dns.ForPod(cfg, s.cfg.nodeResolvConf())
 	return conf.String(), warnings
 }
 

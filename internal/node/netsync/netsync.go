@@ -170,21 +170,21 @@ func (s *Syncer) Run(ctx context.Context) {
 	for _, loop := range []func(context.Context){s.syncNetwork, s.syncProxy, s.syncPolicies, s.forgetPods, s.cfg.Announce.Run} {
 		s.group.Go(func() { loop(ctx) })
 	}
-	s.group.Go(func() { s.watchRules(ctx, "pod network", s.cfg.Network.Watch, s.netChanged) })
-	s.group.Go(func() { s.watchRules(ctx, "service rules", s.cfg.Proxy.Watch, s.proxyChanged) })
-	s.group.Go(func() { s.watchRules(ctx, "network policies", s.cfg.Policies.Watch, s.policiesChanged) })
+	s.group.Go(func() { watchRules(ctx, s.cfg.Log, "pod network", s.cfg.Network.Watch, s.netChanged) })
+	s.group.Go(func() { watchRules(ctx, s.cfg.Log, "service rules", s.cfg.Proxy.Watch, s.proxyChanged) })
+	s.group.Go(func() { watchRules(ctx, s.cfg.Log, "network policies", s.cfg.Policies.Watch, s.policiesChanged) })
 	s.group.Wait()
 	s.resolvers.removeAll()
 }
 
 // watchRules runs watch until ctx ends, and sends changed whenever the rules in the kernel have to be checked.
-func (s *Syncer) watchRules(ctx context.Context, what string, watch func(context.Context, func()) error, changed wake.Signal) {
+func watchRules(ctx context.Context, log *slog.Logger, what string, watch func(context.Context, func()) error, changed wake.Signal) {
 	for retry := time.Tick(time.Second); ; changed.Send() { // a failed watch may have missed changes
 		err := watch(ctx, changed.Send)
 		if ctx.Err() != nil {
 			return
 		}
-		s.cfg.Log.Error("watch rules failed", "rules", what, "err", err)
+		log.Error("watch rules failed", "rules", what, "err", err)
 		if !wake.Wait(ctx, nil, retry) {
 			return
 		}

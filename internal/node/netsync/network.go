@@ -88,7 +88,7 @@ func (s *Syncer) NetCheck() netcheck.Node {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return netcheck.Node{
-		Name: s.cfg.Node, Addresses: s.cfg.Addresses, Network: s, Domain: s.cluster.Domain, Upstreams: s.upstreams(),
+		Name: s.cfg.Node, Addresses: s.cfg.Addresses, Network: s, Domain: s.cluster.Domain, Upstreams: s.cfg.upstreams(),
 		DNS: s.dnsListenLocked(),
 	}
 }

@@ -62,7 +62,7 @@ func (s *Syncer) repairReplicas(ctx context.Context) {
 	}
 	if !r.watched {
 		r.watched = true
-		s.group.Go(func() { s.watchRules(ctx, "replica link", s.cfg.Replicas.Watch, s.netChanged) })
+		s.group.Go(func() { watchRules(ctx, s.cfg.Log, "replica link", s.cfg.Replicas.Watch, s.netChanged) })
 	}
 	if err := s.applyReplicasLocked(ctx); err != nil && !errors.Is(err, errNoAssignment) {
 		s.cfg.Log.Error("apply the link for replicated volumes failed", "err", err)

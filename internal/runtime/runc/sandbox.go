@@ -115,7 +115,7 @@ func (s *sandbox) fromRecord(rec shim.Record) (*container, error) {
 			ID: rec.ID, SandboxID: s.id, Name: cfg.Name, Attempt: cfg.Attempt, Labels: cfg.Labels,
 			State: runtime.Running, PID: rec.Launched.PID, StartedAt: rec.StartedAt,
 			LogPath: rec.Create.LogPath, Cgroup: rec.Create.Launch.Cgroup,
-			Upper: filepath.Join(cmp.Or(cfg.LayerDir, rec.Create.Launch.Dir), "upper"), UpperKept: cfg.LayerDir != "",
+			Upper: filepath.Join(cmp.Or(cfg.LayerDir, rec.Create.Launch.Dir), "upper"), UpperRetained: cfg.LayerDir != "",
 			UID: rec.Launched.UID, GID: rec.Launched.GID, Groups: rec.Launched.Groups, Warnings: rec.Launched.Warnings,
 		},
 	}, nil

@@ -200,7 +200,7 @@ services:
 
 func TestNobodyWaitsForServiceWithoutReplicas(t *testing.T) {
 	r := Project(load(t, "services: {a: {image: i, scale: 0}, b: {image: i, depends_on: {a: {condition: service_healthy}}}}"), Options{})
-	if w, _, _ := r.Find("b"); len(w.DependsOn)+len(template(w).Annotations) > 0 {
+	if w, _, _ := r.Find("b"); len(w.DependsOn) > 0 || template(w).Annotations[podspec.StartAfter] != "" {
 		t.Errorf("b waits: %v, %v", w.DependsOn, template(w).Annotations)
 	}
 }
