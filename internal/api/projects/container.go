@@ -42,6 +42,27 @@ type Container struct {
 	Links map[string]string `json:"links,omitempty"`
 	// Internal means that the container resolves no names outside the cluster.
 	Internal bool `json:"internal,omitempty"`
+	// Tmpfs lists the file systems in memory, and Pids limits the processes and threads, each by the name of a container in the pod.
+	Tmpfs map[string][]Tmpfs `json:"tmpfs,omitempty"`
+	Pids  map[string]int64   `json:"pids,omitempty"`
+}
+
+// Tmpfs is a file system in memory. Unlike an emptyDir, it is empty at each start of its container.
+type Tmpfs struct {
+	Target string `json:"target"`
+	// Options has mount options; those that IsTmpfsOption rejects are ignored. The defaults are nosuid, nodev and noexec.
+	Options []string `json:"options,omitempty"`
+}
+
+// IsTmpfsOption reports whether a container may have a mount option. Others, such as bind, would reach beyond the container.
+func IsTmpfsOption(option string) bool {
+	name, value, _ := strings.Cut(option, "=")
+	switch name {
+	case "size", "nr_inodes", "mode", "uid", "gid":
+		return value != "" && strings.Trim(value, "0123456789kmgKMG%") == ""
+	default:
+		return slices.Contains([]string{"ro", "rw", "exec", "noexec", "nosuid", "nodev", "noatime", "relatime"}, option)
+	}
 }
 
 // Membership is an element of NamesAnnotation.

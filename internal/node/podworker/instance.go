@@ -54,6 +54,7 @@ func (i podInstance) prepare(p *podRecord, spec *corev1.Container, c *container,
 	}
 	if projects.IsContainer(p.pod) {
 		cfg.DockerEnv = true
+		cfg.Resources.Pids = projects.ContainerOf(p.pod).Pids[c.name]
 		cfg.Resources.Unified = map[string]string{"memory.oom.group": "0"} // the kernel kills one process, not the container
 	}
 	cfg.LayerDir, _ = i.store.Dirs(p.pod, c.name)
@@ -91,4 +92,13 @@ func (i podInstance) release(pod *corev1.Pod, discard bool) error {
 		}
 	}
 	return i.store.Release(pod, discard)
+}
+
+// tmpfsMounts returns the file systems in memory of a Compose service's container. Their content counts as the container's memory.
+func tmpfsMounts(pod *corev1.Pod, container string) (all []runtime.Mount) {
+	for _, t := range projects.ContainerOf(pod).Tmpfs[container] {
+		options := append([]string{"nosuid", "nodev", "noexec"}, filter.Slice(t.Options, projects.IsTmpfsOption)...)
+		all = append(all, runtime.Mount{Type: "tmpfs", Target: absolute(t.Target), Options: options})
+	}
+	return all
 }

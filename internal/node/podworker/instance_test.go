@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -53,5 +54,15 @@ func TestSuccessorContinuesTheContainer(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestTmpfsCannotBecomeABindMount(t *testing.T) {
+	pod := podOf(corev1.RestartPolicyAlways)
+	pod.Annotations = map[string]string{
+		projects.ContainerAnnotation: `{"tmpfs": {"a": [{"target": "/t", "options": ["rbind", "rshared", "dev", "size=1,dev", "uid=5"]}]}}`,
+	}
+	if got, want := tmpfsMounts(pod, "a")[0].Options, []string{"nosuid", "nodev", "noexec", "uid=5"}; !slices.Equal(got, want) {
+		t.Errorf("got the options %q, want %q", got, want)
 	}
 }

@@ -18,7 +18,11 @@ import (
 func (b configBuilder) mount(
 	ctx context.Context, p *podRecord, spec *corev1.Container, env *environment, cfg *runtime.ContainerConfig,
 ) error {
-	cfg.Mounts = append(cfg.Mounts, b.files.etcMounts(spec)...)
+	for _, m := range b.files.etcMounts(spec) {
+		m.ReadOnly = cfg.ReadOnlyRoot && projects.IsContainer(p.pod) // as in Docker
+		cfg.Mounts = append(cfg.Mounts, m)
+	}
+	cfg.Mounts = append(cfg.Mounts, tmpfsMounts(p.pod, spec.Name)...)
 	if spec.TerminationMessagePath != "" && !projects.IsContainer(p.pod) {
 		message, err := b.files.terminationMounts(spec, cfg.ID)
 		if err != nil {

@@ -41,7 +41,7 @@ type Pod struct {
 
 // NewestFirst orders pods by the times of their ends.
 func NewestFirst(a, b *wherryv1.EndedPod) int {
-	return cmp.Compare(b.GetEndTime().GetSeconds(), a.GetEndTime().GetSeconds())
+	return b.GetEndTime().AsTime().Compare(a.GetEndTime().AsTime())
 }
 
 // ContainerNames returns the containers that have a log.

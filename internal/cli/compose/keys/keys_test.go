@@ -61,7 +61,7 @@ services:
   odd.one:
     image: a
     runtime: runsc
-    pids_limit: 5
+    oom_score_adj: 5
     networks: {lan: {ipv4_address: 10.0.0.2, aliases: [b]}}
     deploy: {resources: {reservations: {generic_resources: [{discrete_resource_spec: {kind: gpu, value: 1}}]}}}
     volumes: ["/a:/a", "/b:/b:z"]
@@ -82,7 +82,7 @@ volumes: {nas: {driver: rclone}}
 	want := []string{
 		" networks.lan.driver", " volumes.nas.driver",
 		"odd.one deploy.resources.reservations.generic_resources", "odd.one runtime",
-		" and", "odd.one networks.lan.ipv4_address", "odd.one pids_limit", "odd.one volumes.bind.selinux", "odd.one pre_start.cpuset",
+		" and", "odd.one networks.lan.ipv4_address", "odd.one oom_score_adj", "odd.one volumes.bind.selinux", "odd.one pre_start.cpuset",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)

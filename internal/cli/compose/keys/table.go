@@ -24,7 +24,8 @@ func serviceKeys() []row {
 			"Limits. As in Docker, a limit reserves nothing.", "", ""},
 		{works, "mem_reservation deploy.resources.reservations deploy.resources.reservations.{cpus,memory}",
 			"Requests. Unlike in Docker, the pod waits until its node has that much room.", "", ""},
-		{works, "shm_size tmpfs", "An emptyDir in memory. Options other than `size` and `ro` give a warning.", "", ""},
+		{works, "shm_size tmpfs", "As in Docker. Options such as `suid` and `dev` give a warning.", "", ""},
+		{works, "pids_limit deploy.resources.limits.pids", "As in Docker, within the node's own limit.", "", ""},
 		{works, "devices devices.{source,target,permissions} ulimits ulimits.*.{soft,hard} stop_signal",
 			"The annotation `wherry.dev/container-options`. A device may be a CDI name, such as `nvidia.com/gpu=0`.", "", ""},
 		{works, "gpus gpus.{driver,count,device_ids,capabilities} deploy.resources.reservations.devices " +
@@ -49,7 +50,8 @@ func serviceKeys() []row {
 			"Host ports. Without a published port, one above 61000 is chosen, and stays the same.", "", ""},
 		{works, "expose", "The default port for `x-wherry-https` and Traefik's labels. All ports are open within a network.", "", ""},
 		{works, "volumes volumes.{type,source,target,read_only,consistency,bind,volume,tmpfs,image} volumes_from " +
-			"volumes.bind.{create_host_path,propagation,recursive} volumes.volume.{nocopy,subpath} volumes.tmpfs.size volumes.image.subpath",
+			"volumes.bind.{create_host_path,propagation,recursive} volumes.volume.{nocopy,subpath} " +
+			"volumes.tmpfs.{size,mode} volumes.image.subpath",
 			"Claims, host paths and Secrets. Docker's socket is refused, unless `--without-docker-socket` drops it.", "", ""},
 		{works, "depends_on depends_on.*.{condition,required,restart}",
 			"`up` waits. `service_healthy` also becomes the annotation `wherry.dev/start-after`.", "", ""},
@@ -70,11 +72,9 @@ func serviceKeys() []row {
 			"limit the container with `cpus`", ""},
 		{warns, "mem_swappiness memswap_limit oom_kill_disable oom_score_adj", "the node manages swap and memory pressure",
 			"use `mem_limit` and `mem_reservation`", ""},
-		{warns, "pids_limit deploy.resources.limits.pids", "only the node limits the number of processes", "", ""},
 		{warns, "cgroup cgroup_parent", "the node arranges the cgroups", "", "private"},
 		{warns, "umask", "containers start with the umask 0022", "set it in the entrypoint", ""},
 		{warns, "secrets.{uid,gid} configs.{uid,gid}", "the file belongs to root, and all users of the container can read it", "", ""},
-		{warns, "volumes.tmpfs.mode", "all users of the container can write to a tmpfs", "", ""},
 		{warns, "volumes.bind.selinux", "Wherry sets no SELinux labels", "", ""},
 		{warns, "volumes.volume.labels", "only named volumes have labels", "", ""},
 		{warns, "mac_address networks.*.{mac_address,driver_opts,interface_name,priority,gw_priority}",

@@ -138,6 +138,9 @@ func (c *container) addResources() {
 		limits = *cmp.Or(deploy.Resources.Limits, &limits)
 		requests = *cmp.Or(deploy.Resources.Reservations, &requests)
 	}
+	if pids := cmp.Or(c.config.PidsLimit, limits.Pids); pids > 0 {
+		c.pod.pids[c.out.Name] = pids
+	}
 	milli := func(cpus float64) int64 { return int64(math.Round(min(cpus, 1e6) * 1000)) }
 	c.addResource(corev1.ResourceCPU, milli(cmp.Or(cpuLimit, float64(limits.NanoCPUs))), milli(float64(requests.NanoCPUs)))
 	c.addResource(corev1.ResourceMemory, int64(cmp.Or(c.config.MemLimit, limits.MemoryBytes)),

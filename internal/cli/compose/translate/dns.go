@@ -81,6 +81,8 @@ func (p *pod) describeContainer() {
 		HostGateway: p.setHosts(),
 		Links:       map[string]string{},
 		Internal:    p.isolated,
+		Tmpfs:       p.tmpfs,
+		Pids:        p.pids,
 	}
 	for _, s := range p.members {
 		for _, link := range slices.Concat(s.Links, s.ExternalLinks) {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 )
@@ -27,7 +27,7 @@ func (c *container) mountAll(s *storage, mounts []mount) {
 		case types.VolumeTypeVolume:
 			c.mountDockerVolume(s, m)
 		case types.VolumeTypeTmpfs:
-			c.mountMemory(volumeMount(m), int64(cmp.Or(m.Tmpfs, &types.ServiceVolumeTmpfs{}).Size))
+			c.mountTmpfs("volumes", volumeMount(m), tmpfsOptions(m.Tmpfs))
 		case types.VolumeTypeImage:
 			c.useImage("volumes", m.Source)
 			image := &corev1.ImageVolumeSource{Reference: m.Source, PullPolicy: c.pullPolicy()}
@@ -40,8 +40,12 @@ func (c *container) mountAll(s *storage, mounts []mount) {
 		_, options, _ := strings.Cut(entry, ":")
 		c.mountTmpfs("tmpfs", corev1.VolumeMount{MountPath: tmpfsTarget(entry)}, options)
 	}
-	if c.config.ShmSize > 0 && !c.mounts("/dev/shm") {
-		c.mountMemory(corev1.VolumeMount{MountPath: "/dev/shm"}, int64(c.config.ShmSize))
+	// The pod's own /dev/shm outlasts a crash, so it serves only containers that may share it.
+	mayShare := c.config.Ipc == "host" || len(c.pod.members) > 1
+	if !c.mounts("/dev/shm") && (c.config.ShmSize > 0 || !mayShare) {
+		const defaultSize = 64 << 20
+		options := fmt.Sprintf("mode=1777,size=%d", cmp.Or(c.config.ShmSize, defaultSize))
+		c.mountTmpfs("shm_size", corev1.VolumeMount{MountPath: "/dev/shm"}, options)
 	}
 	c.mountSecrets()
 }
@@ -58,11 +62,11 @@ func volumeMount(m mount) corev1.VolumeMount {
 }
 
 func (c *container) mounts(target string) bool {
-	return slices.ContainsFunc(c.out.VolumeMounts, func(m corev1.VolumeMount) bool { return m.MountPath == target })
+	return slices.ContainsFunc(c.out.VolumeMounts, func(m corev1.VolumeMount) bool { return m.MountPath == target }) ||
+		slices.ContainsFunc(c.pod.tmpfs[c.out.Name], func(m projects.Tmpfs) bool { return m.Target == target })
 }
 
-// mountVolume mounts a volume, which it adds to the pod if necessary, and returns the volume's name.
-func (c *container) mountVolume(name string, source corev1.VolumeSource, m corev1.VolumeMount) string {
+func (c *container) checkMount(m corev1.VolumeMount) {
 	switch {
 	case !path.IsAbs(m.MountPath) || m.MountPath == "/":
 		c.refuse("volumes", fmt.Sprintf("nothing can be mounted at %q", m.MountPath), "use an absolute path below /")
@@ -71,6 +75,11 @@ func (c *container) mountVolume(name string, source corev1.VolumeSource, m corev
 	case path.IsAbs(m.SubPath) || slices.Contains(strings.Split(m.SubPath, "/"), ".."):
 		c.refuse("volumes", "the subpath "+m.SubPath+" leads out of its volume", "use a relative path without ..")
 	}
+}
+
+// mountVolume mounts a volume, which it adds to the pod if necessary, and returns the volume's name.
+func (c *container) mountVolume(name string, source corev1.VolumeSource, m corev1.VolumeMount) string {
+	c.checkMount(m)
 	volumes := &c.pod.spec.Volumes
 	i := slices.IndexFunc(*volumes, func(v corev1.Volume) bool { return reflect.DeepEqual(v.VolumeSource, source) })
 	if i < 0 || source.EmptyDir != nil {
@@ -98,12 +107,15 @@ func (c *container) record(m mount, data Mount) {
 	}
 }
 
-func (c *container) mountMemory(m corev1.VolumeMount, size int64) {
-	volume := &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory}
-	if size > 0 {
-		volume.SizeLimit = resource.NewQuantity(size, resource.BinarySI)
+func tmpfsOptions(config *types.ServiceVolumeTmpfs) string {
+	var options []string
+	if config != nil && config.Size > 0 {
+		options = append(options, fmt.Sprintf("size=%d", config.Size))
 	}
-	c.mountVolume(m.MountPath, corev1.VolumeSource{EmptyDir: volume}, m)
+	if config != nil && config.Mode > 0 {
+		options = append(options, fmt.Sprintf("mode=%o", config.Mode))
+	}
+	return strings.Join(options, ",")
 }
 
 func tmpfsTarget(entry string) string {
@@ -112,25 +124,23 @@ func tmpfsTarget(entry string) string {
 }
 
 func (c *container) mountTmpfs(key string, m corev1.VolumeMount, options string) {
-	var size types.UnitBytes
+	c.checkMount(m)
+	out := projects.Tmpfs{Target: m.MountPath}
 	var ignored []string
 	for option := range strings.SplitSeq(options, ",") {
-		value, sized := strings.CutPrefix(option, "size=")
-		switch {
-		case sized:
-			if err := size.DecodeMapstructure(value); err != nil {
-				ignored = append(ignored, option)
-			}
-		case option == "ro":
-			m.ReadOnly = true
-		case !slices.Contains([]string{"", "rw", "exec", "mode=1777", "mode=777", "mode=0777"}, option):
+		if projects.IsTmpfsOption(option) {
+			out.Options = append(out.Options, option)
+		} else if option != "" {
 			ignored = append(ignored, option)
 		}
+	}
+	if m.ReadOnly {
+		out.Options = append(out.Options, "ro")
 	}
 	if len(ignored) > 0 {
 		c.warn(key, "these options of "+m.MountPath+" are ignored: "+strings.Join(ignored, ", "), "")
 	}
-	c.mountMemory(m, int64(size))
+	c.pod.tmpfs[c.out.Name] = append(c.pod.tmpfs[c.out.Name], out)
 }
 
 func claimSource(name string) corev1.VolumeSource {
@@ -198,7 +208,7 @@ func (c *container) mountByOptions(m mount, config types.VolumeConfig) {
 	case config.Driver != "" && config.Driver != "local": // refused by the table of keys
 		return
 	case kind == "tmpfs":
-		c.mountTmpfs("volumes", vm, config.DriverOpts["o"])
+		c.mountTmpfs("volumes", vm, "exec,"+config.DriverOpts["o"])
 		r.warn(key, "each container has its own tmpfs", "")
 		return
 	case slices.Contains(options, "bind") || slices.Contains(options, "rbind"):

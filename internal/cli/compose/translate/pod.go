@@ -39,6 +39,8 @@ type pod struct {
 	results  []Service
 	pins     projects.Pins
 	options  map[string]podspec.Options
+	tmpfs    map[string][]projects.Tmpfs
+	pids     map[string]int64
 	// copiers lists for each volume the containers whose image may fill it. withoutCopy has the volumes that other
 	// containers mount too.
 	copiers                     map[string][]string
@@ -54,6 +56,8 @@ func newPod(t *translation, owner types.ServiceConfig) *pod {
 		name:           t.nameOf[owner.Name],
 		members:        []types.ServiceConfig{owner},
 		options:        map[string]podspec.Options{},
+		tmpfs:          map[string][]projects.Tmpfs{},
+		pids:           map[string]int64{},
 		pins:           projects.Pins{},
 		copiers:        map[string][]string{},
 		withoutCopy:    map[string]bool{},

@@ -69,7 +69,7 @@ func TestFindings(t *testing.T) {
 		{"group_add: [video]", "user: '1:audio'", "b.user", ""},
 		{"volumes: ['/run/docker.sock:/s:ro']", "volumes_from: [a]", "a.volumes b.volumes", ""},
 		{"volumes: [{type: tmpfs, target: /}]", "volumes_from: ['container:x']", "a.volumes b.volumes_from", ""},
-		{"volumes: [{type: volume, target: /a, volume: {subpath: a/../..}}]", "tmpfs: ['/t:noexec']", "a.volumes", "b.tmpfs"},
+		{"volumes: [{type: volume, target: /a, volume: {subpath: a/../..}}]", "tmpfs: ['/t:bind']", "a.volumes", "b.tmpfs"},
 		{"volumes: [{type: bind, source: ./x, target: /x, bind: {create_host_path: false}}]", "", "a.volumes", ""},
 		{"ports: ['80:80']", "ports: ['127.0.0.1:80:81']", "b.ports", ""},
 		{"ports: ['80:80'], scale: 2", "ports: ['80'], scale: 2", "a.ports", "b.ports"},

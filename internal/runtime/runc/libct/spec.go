@@ -157,7 +157,7 @@ func usualMounts(l *shim.Launch, privileged bool) []specs.Mount {
 
 // mount converts m to its OCI form.
 func mount(m runtime.Mount) (specs.Mount, error) {
-	out := specs.Mount{Destination: path.Clean(m.Target), Source: m.Source, Type: m.Type}
+	out := specs.Mount{Destination: path.Clean(m.Target), Source: cmp.Or(m.Source, m.Type), Type: m.Type}
 	if m.Type == "" || m.Type == "bind" {
 		out.Type = "bind"
 		out.Options = append(out.Options, "rbind")
