@@ -10,6 +10,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/controllers/volumestamp"
 	"github.com/wherry-project/wherry/internal/controllers/volumetransfer"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
@@ -94,5 +95,17 @@ func TestUndoAfterTheClaimWasReplaced(t *testing.T) {
 		w.runJob("b-app-0")
 		w.wantNoUndo("claim b-app-0 has lost the volume of which the snapshot was taken")
 		w.wantData("a-app-0", "v1 v2")
+	})
+}
+
+// After a restore of the cluster's state, the template may be older than the data. The update that catches up has no way back.
+func TestNoUndoOntoNewerData(t *testing.T) {
+	withBothKinds(t, func(w *rollbackCluster) {
+		w.unseen(func() {
+			hold := claims.Hold{Reason: claims.OtherVersion, Images: []string{"migration=good:2"}}
+			must(w.api.As(volumestamp.Identity.User).Update(w.t.Context(), claims.WithHold(w.volumeOf("b-app-0"), hold)))
+		})
+		w.update("good:2")
+		w.wantNoUndo("had written claim b-app-0 before its snapshot")
 	})
 }

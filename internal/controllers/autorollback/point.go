@@ -76,6 +76,8 @@ func (p point) volumesOf(u *rollback.Update, ordinal int) ([]rollback.Volume, er
 			continue
 		case claims.TransferOf(v).Active():
 			return nil, fmt.Errorf("claim %s is getting other data", claim)
+		case claims.HoldOf(v).Unsettled():
+			return nil, fmt.Errorf("claim %s is waiting until its newest data are known", claim)
 		}
 		volumes = append(volumes, rollback.Volume{
 			Ordinal:  ordinal,
@@ -83,6 +85,8 @@ func (p point) volumesOf(u *rollback.Update, ordinal int) ([]rollback.Volume, er
 			Name:     v.Name,
 			Snapshot: fmt.Sprintf("%s-update-%s%d", strings.TrimRight(claim[:min(len(claim), 200)], "-."), p.seen.id, len(volumes)),
 			Transfer: claims.TransferOf(v).ID,
+
+			OtherVersion: len(claims.HoldOf(v).Images) > 0,
 		})
 	}
 	return volumes, nil

@@ -123,6 +123,8 @@ type Volume struct {
 	// Content identifies the data once the snapshot has been taken, at the time Taken.
 	Content string    `json:"content,omitempty"`
 	Taken   time.Time `json:"taken,omitzero"`
+	// OtherVersion means that the snapshot does not have the old revision's data: the cluster's state was restored from before an update.
+	OtherVersion bool `json:"otherVersion,omitempty"`
 	// Transfer is the ID of the last transfer of the volume that the update knows.
 	Transfer string `json:"transfer,omitempty"`
 	Reverted bool   `json:"reverted,omitempty"`

@@ -103,6 +103,9 @@ func (w Workload) CheckRevert(u *Update, cause Cause, state State) error {
 		return fmt.Errorf("revision %s was deleted", u.From)
 	}
 	for _, v := range u.taken() {
+		if v.OtherVersion {
+			return fmt.Errorf("a later version than revision %s had written claim %s before its snapshot", u.From, v.Claim)
+		}
 		pv, _, err := w.revert(v, state)
 		if err != nil {
 			return err
