@@ -187,6 +187,6 @@ func (p *Project) allEnded(ctx context.Context, all []*workload, pods []*corev1.
 		if w == nil || w.ended() {
 			return false
 		}
-		return !w.stopped || w.GetAnnotations()[restartingAnnotation] != ""
+		return !w.stopped || w.awaitsRestart()
 	}), nil
 }

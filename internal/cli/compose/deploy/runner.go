@@ -34,7 +34,9 @@ func (r *runner) stopAll(ctx context.Context, all []*workload, grace *int64) err
 
 // stop returns when no container of the workload runs.
 func (r *runner) stop(ctx context.Context, w *workload, grace *int64) error {
-	if !w.stopped && !w.ended() {
+	runs := !w.stopped && !w.ended()
+	cancelsRestart := w.awaitsRestart() && !w.restarts
+	if runs || cancelsRestart {
 		if err := r.setRunning(ctx, w, false); err != nil {
 			return fmt.Errorf("stop %v: %w", w.key(), err)
 		}

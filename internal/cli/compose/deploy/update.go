@@ -38,6 +38,8 @@ type unconfirmed struct {
 	Versions map[string]string `json:"versions"`
 	// Earlier is the point before the first of several updates of which none has come up, or "".
 	Earlier string `json:"earlier,omitempty"`
+	// ByRun means that Run has made the point. The new version may have changed the data, although no workload has it.
+	ByRun bool `json:"byRun,omitempty"`
 }
 
 // covers reports whether a workload has the images of the update, which may be nil.
@@ -68,8 +70,12 @@ func (p *updatePlan) decide(ctx context.Context) (err error) {
 	if p.options.NoRestorePoint || !p.isUnderWay(p.record.Update) {
 		p.record.Update = nil
 	}
+	templates, err := p.changes.newTemplates()
+	if err != nil {
+		return err
+	}
 	p.versions = map[string]string{}
-	for _, w := range p.changes.wanted {
+	for _, w := range slices.Concat(p.changes.wanted, templates) { // the latter for a one-off pod
 		version := projects.VersionOf(&w.template)
 		if live := p.changes.predecessor(w); live == nil || projects.VersionOf(&live.template) != version {
 			p.versions[w.GetName()] = version
@@ -93,7 +99,7 @@ func (p *updatePlan) isUnderWay(u *unconfirmed) bool {
 		return false
 	}
 	live := filter.Slice(p.workloads, func(w *workload) bool { return u.Versions[w.GetName()] != "" })
-	return len(live) < len(u.Versions) || slices.ContainsFunc(live, u.covers)
+	return u.ByRun || len(live) < len(u.Versions) || slices.ContainsFunc(live, u.covers)
 }
 
 func noPoint(why error) string {
@@ -116,12 +122,18 @@ func (p *updatePlan) call(ctx context.Context, validateOnly bool) (*wherryv1.Cre
 // makePoint stops the services that the server has named, and has the point made. Afterwards only the services that Up is going to
 // start or remove are still stopped. After a failure, all run again.
 func (p *updatePlan) makePoint(ctx context.Context) error {
-	if len(p.point.GetData()) == 0 {
-		return nil
-	}
 	stops := filter.Slice(p.workloads, func(w *workload) bool {
 		return slices.Contains(p.point.GetStoppedWorkloads(), w.GetName()) && !w.stopped && !w.ended()
 	})
+	// If this command is killed, its repetition starts the selected services anyway. It finds the others by their mark.
+	abandoned := filter.Slice(p.changes.retained, (*workload).awaitsRestart)
+	stops = append(stops, abandoned...)
+	for _, w := range stops {
+		w.restarts = slices.Contains(p.changes.retained, w)
+	}
+	if len(p.point.GetData()) == 0 {
+		return p.resume(ctx, abandoned)
+	}
 	err := p.runner.stopAll(ctx, stops, p.options.Grace)
 	if err == nil {
 		p.point, err = p.call(ctx, false)
@@ -144,6 +156,7 @@ func (p *updatePlan) makePoint(ctx context.Context) error {
 
 func (p *updatePlan) noteUpdate(point string) {
 	next := &unconfirmed{Point: point, Time: time.Now(), Versions: map[string]string{}, Earlier: p.record.Update.firstPoint()}
+	next.ByRun = p.oneOff != ""
 	if former := p.record.Update; former != nil {
 		maps.Copy(next.Versions, former.Versions)
 	}
@@ -188,7 +201,7 @@ func (p *updatePlan) confirm(ctx context.Context, s *starter) error {
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(p.changes.retained, p.record.Update.covers) {
+	if p.oneOff == "" && !slices.ContainsFunc(p.changes.retained, p.record.Update.covers) {
 		p.record.Update = nil
 	}
 	return p.store.save(ctx, p.state)

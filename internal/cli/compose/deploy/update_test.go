@@ -37,17 +37,24 @@ func (h fakeHistory) CreateUpdatePoint(
 		return &wherryv1.CreateUpdatePointResponse{}, nil
 	}
 	resp := &wherryv1.CreateUpdatePointResponse{UpdatedWorkloads: []string{"db"}, StoppedWorkloads: []string{"db"}, Data: []string{"data"}}
+	resp.StoppedWorkloads = append(resp.StoppedWorkloads, "cron")
 	if r.GetValidateOnly() {
 		return resp, nil
 	}
 	if pods := w.pathsLocked("pods/shop/db-"); len(pods) > 0 {
 		w.t.Errorf("the point is made while %q runs", pods)
 	}
+	if errors.Is(w.pointErr, errDiesAtPoint) {
+		w.left = 0
+	}
 	w.points++
 	resp.Point = fmt.Sprint("P", w.points)
 	w.log = append(w.log, "point")
 	return resp, w.pointErr
 }
+
+// errDiesAtPoint as pointErr lets the command write nothing more.
+var errDiesAtPoint = errors.New("killed")
 
 const checkedDatabase = `
 services: {db: {image: app, restart: always, volumes: [data:/data], healthcheck: {test: [CMD, check]}}}
@@ -128,4 +135,48 @@ func TestUpKeepsAnAutomaticUpdate(t *testing.T) {
 	check("without the label", updated, false)
 	w.up(checkedDatabase, UpOptions{Pull: "always"})
 	check("after a pull", "app", false)
+}
+
+func TestRunOfAnotherImageGetsAPoint(t *testing.T) {
+	w := newFixture(t)
+	w.up(checkedDatabase, UpOptions{})
+	for want, id := range []string{"1", "2"} {
+		w.ids["app"] = id
+		pl, _, err := w.project().planRun(t.Context(), w.load(checkedDatabase), RunOptions{Service: "db"})
+		w.must(err)
+		w.must(pl.rollout.carryOut(t.Context()))
+		if stopped := w.liveDatabase().stopped; w.points != want || stopped {
+			t.Errorf("image %s: got %d points, want %d; db is stopped: %v", id, w.points, want, stopped)
+		}
+	}
+	w.exits["db"] = 3
+	err := w.tryUp(checkedDatabase, UpOptions{})
+	w.takeLog()
+	w.refused(err, "that update, run:\n  wherry compose -p shop restore --to P1")
+}
+
+func TestRepeatedUpStartsWhatWasStoppedForThePoint(t *testing.T) {
+	file := strings.Replace(checkedDatabase, "{db:", "{cron: {image: app, restart: always}, db:", 1)
+	for _, skips := range []bool{false, true} {
+		w := newFixture(t)
+		check := func(want bool) {
+			t.Helper()
+			cron, err := parseWorkload(w.objects["deployments/shop/cron"])
+			w.must(err)
+			if cron.stopped != want {
+				t.Errorf("--no-restore-point=%v: cron is stopped: %v, want %v", skips, cron.stopped, want)
+			}
+		}
+		w.up(file, UpOptions{})
+		w.ids["app"] = "2"
+		w.pointErr = errDiesAtPoint
+		if w.tryUp(file, UpOptions{Services: []string{"db"}}) == nil {
+			t.Fatal("the killed command has succeeded")
+		}
+		check(true)
+		w.pointErr = nil
+		w.left = -1
+		w.up(file, UpOptions{Services: []string{"db"}, NoRestorePoint: skips})
+		check(false)
+	}
 }

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// restartingAnnotation marks a workload that `wherry compose restart` has stopped, so that `logs -f` waits for its start.
+	// restartingAnnotation marks a workload that is stopped only for a restart or a restore point. `logs -f` waits for its start.
 	restartingAnnotation = "compose.wherry.dev/restarting"
 	// hashKey has a hash of what `wherry compose up` has applied: a label of an object, and an annotation of a pod.
 	hashKey = "compose.wherry.dev/hash"
@@ -61,6 +61,11 @@ type workload struct {
 	stopped, succeeded, failed bool
 	// restarts means that this command starts the workload again after it has stopped it.
 	restarts bool
+}
+
+// awaitsRestart reports whether another command has stopped the workload, and meant to start it again.
+func (w *workload) awaitsRestart() bool {
+	return w.stopped && !w.ended() && w.GetAnnotations()[restartingAnnotation] != ""
 }
 
 func parseWorkload(o *object) (*workload, error) {
