@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestAuthServerThatDNSHides(t *testing.T) {
+func TestAuthServerWithoutDNSRecord(t *testing.T) {
 	ctx := context.WithValue(t.Context(), reachKey{}, reach{service: []netip.Addr{netip.MustParseAddr("10.244.0.5")}})
 	dial := func(to string) (net.Conn, error) {
 		if to != "10.244.0.5:9091" {

@@ -70,9 +70,8 @@ func (m *maze) composeFile(level int) string {
 	next := fmt.Sprint(level+1, ".yaml")
 	entry := m.pick("path: ", "PATH: ") + m.pick(m.path(next), "["+m.path("empty.yaml")+", "+m.path(next)+"]") +
 		m.pick("", ", env_file: "+m.path("vars"), ", Env_File: [/dev/null, "+m.path("vars")+"]", ", <<: {env_file: "+m.path("vars")+"}") +
-		m.pick("", ", project_directory: ''", ", project_directory: "+m.path(""), ", project_directory: 1") +
-		m.pick("", ", 1: !reset null")
-	include := m.pick("[{"+entry+"}]", "!override [{"+entry+"}]", "["+m.path(next)+", {"+entry+"}]")
+		m.pick("", ", project_directory: ''", ", project_directory: "+m.path(""), ", project_directory: 1")
+	include := m.pick("[{"+entry+"}]", "[{"+entry+", 1: !reset null}]", "!override [{"+entry+"}]", "["+m.path(next)+", {"+entry+"}]")
 	return service + m.pick("", "---\n") + "include: " + include + "\n"
 }
 
