@@ -41,7 +41,7 @@ type podPort struct {
 	port int32
 }
 
-// policyCheck judges the flows from ingressd. Many routes may lead to the same pods, so it keeps its results.
+// policyCheck examines the flows from ingressd. Many routes may lead to the same pods, so it keeps its results.
 type policyCheck struct {
 	search    *search
 	policies  answers[string, []*networkingv1.NetworkPolicy]
@@ -139,7 +139,7 @@ func (c *policyCheck) obstacleTo(to ingresses.Connection) obstacle {
 func (c *policyCheck) obstacleAt(pod *corev1.Pod, port int32) obstacle {
 	for _, proxy := range c.podsWith(routing.Namespace, labels.Set{"app.kubernetes.io/name": routing.Name}) {
 		f := flow{from: proxy, to: pod, port: port}
-		o := cmp.Or(c.judge(f, pod, networkingv1.PolicyTypeIngress), c.judge(f, proxy, networkingv1.PolicyTypeEgress))
+		o := cmp.Or(c.checkEnd(f, pod, networkingv1.PolicyTypeIngress), c.checkEnd(f, proxy, networkingv1.PolicyTypeEgress))
 		if o.policy != nil {
 			return o
 		}
@@ -147,8 +147,8 @@ func (c *policyCheck) obstacleAt(pod *corev1.Pod, port int32) obstacle {
 	return obstacle{}
 }
 
-// judge applies the policies of one end of a flow.
-func (c *policyCheck) judge(f flow, end *corev1.Pod, direction networkingv1.PolicyType) (first obstacle) {
+// checkEnd applies the policies of one end of a flow.
+func (c *policyCheck) checkEnd(f flow, end *corev1.Pod, direction networkingv1.PolicyType) (first obstacle) {
 	for _, p := range c.policiesIn(end.Namespace) {
 		if !slices.Contains(p.Spec.PolicyTypes, direction) || !c.matches(&p.Spec.PodSelector, end.Labels) {
 			continue

@@ -29,6 +29,8 @@ const (
 	canaryBySource = wherry + "canary-by-source-range"
 	// authForward is the annotation by which clients get the redirects and refusals of auth-url, as with Traefik's forwardAuth.
 	authForward = wherry + "auth-forward"
+	// blocked is the annotation by which `wherry compose` makes an Ingress answer 503, and says why.
+	blocked = wherry + "blocked"
 )
 
 // options has the values of an Ingress's annotations.
@@ -202,6 +204,8 @@ func (in *ingress) readAnnotations() {
 		in.forTraefik = in.forTraefik || strings.HasPrefix(key, traefik)
 		a, ok := supported[key]
 		switch {
+		case key == blocked:
+			failures = append(failures, failure{closed, ReasonUnsupported, fmt.Sprintf("%.400s", cmp.Or(value, key)), "correct the labels"})
 		case ok && in.routeKind != "" && !appliesToRoute(in.routeKind, key):
 			fault := "annotation " + key + " does not apply to the kind " + in.routeKind
 			if mightProtect(lower, value) {

@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -78,7 +79,10 @@ func withPort(all []*discoveryv1.EndpointSlice, port int32) (out []*discoveryv1.
 // offeredToProject reports whether a Compose service offers the port in auth-url to other projects, and the Ingress belongs to a
 // project. As for shared networks, only the namespace's label counts, which a tenant cannot set.
 func offeredToProject(objects Objects, svc *corev1.Service, in *ingress) bool {
-	ports := items(svc.Annotations[projects.AuthPortsAnnotation])
-	offered := slices.Contains(ports, "*") || slices.Contains(ports, strconv.Itoa(in.authPort))
+	entries := items(svc.Annotations[projects.AuthPortsAnnotation])
+	isOfSameNetwork := func(p *networkingv1.NetworkPolicy) bool {
+		return slices.ContainsFunc(entries, func(label string) bool { return p.Spec.PodSelector.MatchLabels[label] != "" })
+	}
+	offered := slices.Contains(entries, strconv.Itoa(in.authPort)) || slices.ContainsFunc(objects.Policies(in.Namespace), isOfSameNetwork)
 	return offered && findNamespace(objects, in.Namespace).Labels[projects.ProjectLabel] != ""
 }

@@ -31,15 +31,17 @@ func TestOnlyProjectsAskAProjectsAuthServer(t *testing.T) {
 		open                 bool
 	}{
 		{"an offered port", "a", "1,9091", true},
-		{"a shared network", "a", "*", true},
+		{"a shared network", "a", "proxy", true},
+		{"another network", "a", "monitoring", false},
 		{"another port", "a", "9092", false},
-		{"a tenant", "", "*", false},
+		{"a tenant", "", "9091,proxy", false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newCluster(t)
 			labels := map[string]string{projects.ProjectLabel: test.project}
 			c.put("namespaces", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "a", Labels: labels}})
-			c.policies = map[string][]*networkingv1.NetworkPolicy{"b": {{}}}
+			c.policies = map[string][]*networkingv1.NetworkPolicy{"a": {{}}, "b": {{}}}
+			c.policies["a"][0].Spec.PodSelector.MatchLabels = map[string]string{"proxy": "true"}
 			c.service("b/sso", composeService).Annotations = map[string]string{projects.AuthPortsAnnotation: test.ports}
 			c.ingress("a/x", "x/ web", "auth-url: http://sso.b.svc:9091/", authForward+": true")
 			r := c.compile()
@@ -51,4 +53,10 @@ func TestOnlyProjectsAskAProjectsAuthServer(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestBlockedIngressGivesOnlyItsReason(t *testing.T) {
+	c := newCluster(t)
+	c.ingress("a/x", "x/ missing", blocked+": no label defines sso")
+	c.expect("x[a] />503", "a/x: no label defines sso")
 }

@@ -161,7 +161,7 @@ func (b *ingressBuilder) route(h *host, in *ingress, shared *routing.Route, rule
 		b.problems.outage(in, reasonInvalid, "%s, so the routes of %s answer 503; name the server in auth-url", clientChoosesServer,
 			describe(h.name))
 	}
-	if r.Redirect != nil {
+	if _, isBlocked := in.Annotations[blocked]; isBlocked || r.Redirect != nil {
 		return &r // manifests name any Service here, often a missing one
 	}
 	target := b.backends.backend(in.Namespace, ref)

@@ -114,6 +114,9 @@ func (p *accessPlan) allAccess(pending []need) ([]access, error) {
 		text := fmt.Sprintf("the data of the project %s that was last started from %q, for the files in %q", p.Name, last, now)
 		all = append(all, access{service: everyService, text: text})
 	}
+	for _, f := range p.services.result.Foreign {
+		all = append(all, access{service: f.Service, text: f.Text})
+	}
 	for _, w := range templates {
 		all = slices.Concat(all, p.accessOf(w), p.filesSent(w))
 	}

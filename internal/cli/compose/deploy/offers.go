@@ -3,7 +3,6 @@ package deploy
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
@@ -14,7 +13,7 @@ import (
 
 // readOffers returns what the projects outside a namespace offer to Traefik's routers. A middleware decides who is admitted, so
 // the Secret counts only in a namespace that an administrator has made a project's.
-func readOffers(ctx context.Context, kube kubernetes.Interface, own string) ([]traefik.Offer, error) {
+func readOffers(ctx context.Context, kube kubernetes.Interface, own string, out *printer) ([]traefik.Offer, error) {
 	all, err := records(ctx, kube, metav1.NamespaceAll)
 	if err != nil {
 		return nil, err
@@ -28,9 +27,10 @@ func readOffers(ctx context.Context, kube kubernetes.Interface, own string) ([]t
 		if secret == nil || other.namespace == own {
 			continue
 		}
-		var offer traefik.Offer
+		offer := traefik.Offer{Project: other.Project}
 		if err := json.Unmarshal(secret.Data[translate.OfferKey], &offer); err != nil {
-			return nil, fmt.Errorf("read the middlewares of project %q: %w; run `wherry compose up` for that project", other.Project, err)
+			out.warn("the middlewares of project %q are left out: %v; run `wherry compose up` for that project", other.Project, err)
+			continue
 		}
 		offers = append(offers, offer)
 	}

@@ -1,6 +1,9 @@
 package deploy
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestMiddlewareOfAnotherProject(t *testing.T) {
 	const (
@@ -17,13 +20,25 @@ func TestMiddlewareOfAnotherProject(t *testing.T) {
 		t.Helper()
 		up("shop", shop)
 		a := w.objects["ingresses/shop/web"].GetAnnotations()
-		if got := a["nginx.ingress.kubernetes.io/auth-url"] + a["traefik.ingress.kubernetes.io/router.middlewares"]; got != want {
-			t.Errorf("%s, the Ingress has %q, want %q", when, got, want)
+		if got := a["nginx.ingress.kubernetes.io/auth-url"]; got != want || (a["wherry.dev/blocked"] != "") != (want == "") {
+			t.Errorf("%s, the Ingress has %q, want the login server %q", when, a, want)
 		}
 	}
-	expect("without a definition", "unsupported")
+	expect("without a definition", "")
 	up("login", login)
+	w.Name, w.Namespace = "shop", "shop"
+	w.decline()
+	w.refused(w.tryUp(shop, UpOptions{}), "")
+	for _, text := range []string{`middleware "sso" of project "login"`, `login server "http://sso.login.`} {
+		if !strings.Contains(w.output.String(), text) {
+			t.Errorf("the question lacks %s:\n%s", text, &w.output)
+		}
+	}
+	w.Ask = nil
 	expect("with a definition", "http://sso.login.svc.cluster.test.:9091/v")
+	w.objects["secrets/login/wherry-compose.middlewares"].Object["data"] = map[string]any{}
+	expect("with a damaged definition", "")
+	up("login", login)
 	w.put("{apiVersion: v1, kind: Namespace, metadata: {name: login}}")
-	expect("with a definition in a namespace that is no project's", "unsupported")
+	expect("with a definition in a namespace that is no project's", "")
 }

@@ -116,7 +116,7 @@ func (p *Project) newPlan(ctx context.Context, file *project.Project, o UpOption
 	pl.backups.decide()
 	usesMiddlewares := translate.UsesMiddlewares(file)
 	if usesMiddlewares {
-		if pl.services.offers, err = readOffers(ctx, p.Kube, p.Namespace); err != nil {
+		if pl.services.offers, err = readOffers(ctx, p.Kube, p.Namespace, p.out); err != nil {
 			return nil, err
 		}
 	}

@@ -44,6 +44,9 @@ func (d *reader) readForwardAuth(r *Route, o options) bool {
 		r.close("its %s has https, and the ingress would not verify the certificate (write http://SERVICE:PORT)", authAddress)
 	default:
 		r.auth = forwardAuth{url: u.String(), headers: strings.Join(headers, ",")}
+		if !d.ownHosts[u.Hostname()] {
+			r.Foreign = append(r.Foreign, fmt.Sprintf("requests to the login server %q", r.auth.url))
+		}
 	}
 	return true
 }
@@ -70,7 +73,7 @@ func (d *reader) locate(u *url.URL) error {
 	name := u.Hostname()
 	address, err := netip.ParseAddr(name)
 	switch {
-	case d.hosts[name]:
+	case d.ownHosts[name] || d.offeredHosts[name]:
 		return nil
 	case address.IsLoopback() || name == "localhost" || strings.HasSuffix(name, ".docker.internal"):
 		return fmt.Errorf("names %s, which the ingress cannot reach (name the service)", name)

@@ -94,8 +94,8 @@ func trueFirst(a, b bool) int {
 
 const (
 	nginx = "nginx.ingress.kubernetes.io/"
-	// middlewares is an annotation for which the ingress answers 503, and reports a problem.
-	middlewares = "traefik.ingress.kubernetes.io/router.middlewares"
+	// blocked is the annotation for which the ingress answers 503. `wherry status` shows its value.
+	blocked = "wherry.dev/blocked"
 )
 
 // HTTPSRoute returns the route that serves all of a host over HTTPS. With tls, the container's port speaks HTTPS too.
@@ -158,7 +158,7 @@ func (r *Route) Ingress(service, secret string) *networkingv1.Ingress {
 func (r *Route) annotations(secret string) map[string]string {
 	a := map[string]string{}
 	if len(r.closed) > 0 {
-		a[middlewares] = "unsupported"
+		a[blocked] = "Traefik's router " + r.Name + " cannot be served: " + strings.Join(r.closed, ", and ")
 		return a
 	}
 	if r.redirect || r.onlyHTTPS() {

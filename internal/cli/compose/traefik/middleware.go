@@ -1,6 +1,7 @@
 package traefik
 
 import (
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -17,7 +18,8 @@ func (d *reader) readMiddlewares(r *Route, list []string, budget *int) {
 			return
 		}
 		*budget--
-		definition, defined := d.middlewares[strings.TrimSuffix(strings.ToLower(name), "@docker")]
+		key := strings.TrimSuffix(strings.ToLower(name), "@docker")
+		definition, defined := d.middlewares[key]
 		if !defined {
 			r.close("no label defines the middleware %s (if another project does, start it, and repeat this command)", name)
 			continue
@@ -25,6 +27,9 @@ func (d *reader) readMiddlewares(r *Route, list []string, budget *int) {
 		if definition == nil {
 			r.close("the middleware %s has several definitions, or is private to another project (define it once in this project)", name)
 			continue
+		}
+		if lender, borrowed := d.lenders[key]; borrowed {
+			r.Foreign = append(r.Foreign, fmt.Sprintf("the middleware %q of project %q", key, lender))
 		}
 		o := maps.Clone(definition)
 		chain := o.list("chain.middlewares")

@@ -4,11 +4,14 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"strings"
 )
 
 // Offer is what the routers of other projects can use of a project. One Traefik reads the labels of all projects, so a
 // middleware is usually defined only once.
 type Offer struct {
+	// Project is set by the reader, so that no offer can pose as another project's.
+	Project string `json:"-"`
 	// Middlewares has the options of each middleware, or nil for a middleware that other projects cannot use.
 	Middlewares map[string]options `json:"middlewares,omitempty"`
 	// Names has the names of the services in shared networks, by Container.Host.
@@ -22,6 +25,9 @@ func (o Offer) IsEmpty() bool { return len(o.Middlewares)+len(o.Names) == 0 }
 
 // define adds a middleware to a table. A name with several different definitions gets nil.
 func define(table map[string]options, name string, o options) {
+	if strings.Contains(name, "@") { // a label must not stand in for a protection from Traefik's files
+		return
+	}
 	if other, defined := table[name]; defined && !maps.Equal(o, other) {
 		o = nil
 	}
@@ -32,7 +38,7 @@ func define(table map[string]options, name string, o options) {
 func (d *reader) readDefinitions(containers []Container) Offer {
 	offer := Offer{Middlewares: map[string]options{}, Names: map[string][]string{}, AuthPorts: map[string][]string{}}
 	for _, c := range containers {
-		d.hosts[c.Host] = true
+		d.ownHosts[c.Host] = true
 		if len(c.SharedNames) > 0 {
 			offer.Names[c.Host] = append(offer.Names[c.Host], c.SharedNames...)
 		}
@@ -76,9 +82,12 @@ func (d *reader) readOffers(offers []Offer) {
 	for _, offer := range offers {
 		for name, o := range offer.Middlewares {
 			define(all, name, o)
+			if _, own := d.middlewares[name]; !own {
+				d.lenders[name] = offer.Project
+			}
 		}
 		for host := range offer.AuthPorts {
-			d.hosts[host] = true
+			d.offeredHosts[host] = true
 		}
 		for _, host := range slices.Sorted(maps.Keys(offer.Names)) {
 			for _, name := range slices.Compact(slices.Sorted(slices.Values(offer.Names[host]))) {

@@ -38,6 +38,8 @@ type Route struct {
 	Port    int32
 	// Users has the lines of an htpasswd file, if the route has basic authentication.
 	Users []string
+	// Foreign describes what the route uses outside its project.
+	Foreign []string
 
 	matches  []match
 	priority int
@@ -115,11 +117,13 @@ type reader struct {
 	project string
 	// middlewares has nil for a name with several different definitions.
 	middlewares map[string]options
-	// hosts has the known values of Container.Host, and neighbours the hosts that have a name in shared networks.
-	hosts      map[string]bool
-	neighbours map[string][]string
-	enabled    []Container
-	warnings   []keys.Finding
+	// lenders has the projects that define the middlewares that this project lacks.
+	lenders map[string]string
+	// ownHosts and offeredHosts have values of Container.Host, and neighbours the hosts that have a name in shared networks.
+	ownHosts, offeredHosts map[string]bool
+	neighbours             map[string][]string
+	enabled                []Container
+	warnings               []keys.Finding
 }
 
 func (d *reader) warn(container, problem, remedy string) {
@@ -129,7 +133,14 @@ func (d *reader) warn(container, problem, remedy string) {
 // Routes returns the routes of a project's containers, and what the project offers to the others. Protected routes come first, so
 // that they can be written first.
 func Routes(project string, containers []Container, others []Offer) (routes []*Route, offer Offer, warnings []keys.Finding) {
-	d := &reader{project: project, middlewares: map[string]options{}, hosts: map[string]bool{}, neighbours: map[string][]string{}}
+	d := &reader{
+		project:      project,
+		middlewares:  map[string]options{},
+		lenders:      map[string]string{},
+		ownHosts:     map[string]bool{},
+		offeredHosts: map[string]bool{},
+		neighbours:   map[string][]string{},
+	}
 	offer = d.readDefinitions(containers)
 	d.readOffers(append([]Offer{offer}, others...))
 	for _, c := range containers {
@@ -151,6 +162,7 @@ func Routes(project string, containers []Container, others []Offer) (routes []*R
 		if len(r.closed) > 0 {
 			r.Backend = ""
 			r.Users = nil
+			r.Foreign = nil
 			d.warn(r.Container, fmt.Sprintf("Traefik's router %s answers 503, because %s", r.Name, strings.Join(r.closed, ", and ")),
 				"change the labels, or replace them by an Ingress of your own")
 		}

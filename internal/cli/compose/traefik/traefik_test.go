@@ -31,7 +31,7 @@ func describe(r *Route) string {
 			text += fmt.Sprintf(" %s%s(%.1s)", rule.Host, p.Path, *p.PathType)
 		}
 	}
-	if _, closed := in.Annotations[middlewares]; closed {
+	if _, closed := in.Annotations[blocked]; closed {
 		return text + " 503" + r.Backend
 	}
 	text += fmt.Sprintf(" %s:%d", r.Backend, r.Port)
@@ -91,6 +91,7 @@ func TestRoutes(t *testing.T) {
 		{"a login with a certificate to verify", ask + "https://other:9443", []string{shut}},
 		{"a login with a variable", ask + "http://other/$request_uri", []string{shut}},
 		{"a login with a pattern of headers", ask + "http://other\nm.f.forwardauth.authResponseHeadersRegex=^X-", []string{shut}},
+		{"a label that poses as a file", a + "r.a.middlewares=sso@file\nm.sso@file.compress=true", []string{shut}},
 		{"two logins", ask + "http://other\nr.a.middlewares=f,g\nm.g.forwardauth.address=http://other/2", []string{shut}},
 		{"an unknown option of a middleware", a + auth + "r.a.middlewares=auth\nm.auth.basicauth.usersfile=/x", []string{shut}},
 		{"two allow lists", a + "r.a.middlewares=lan,l\nm.l.ipallowlist.sourcerange=0.0.0.0/0", []string{shut}},

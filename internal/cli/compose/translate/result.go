@@ -32,11 +32,16 @@ type Result struct {
 	Claims   []Claim
 	// Workloads is in the order of their start.
 	Workloads []Workload
+	// Foreign lists what the routes use outside the project. The user has to agree to it.
+	Foreign []Foreign
 	// Mounts lists the bind mounts and volumes of all services.
 	Mounts []Mount
 	// Choices is Options.Choices with the choices of this translation. Record it before the first workload is written.
 	Choices map[string]Choice
 }
+
+// Foreign describes another project's middleware, or a login server, that a route of a service uses.
+type Foreign struct{ Service, Text string }
 
 // Workload is a Deployment or a Job. It runs one service, and the services that join it by `network_mode: service:`.
 type Workload struct {
@@ -167,6 +172,7 @@ func (r *Result) Only(services []string, dependencies bool) *Result {
 	}
 	out.Refusals = filter.Slice(r.Refusals, func(f keys.Finding) bool { return wanted[f.Service] })
 	out.Warnings = filter.Slice(r.Warnings, func(f keys.Finding) bool { return wanted[f.Service] })
+	out.Foreign = filter.Slice(r.Foreign, func(f Foreign) bool { return wanted[f.Service] })
 	out.Mounts = filter.Slice(r.Mounts, func(m Mount) bool { return wanted[m.Service] })
 	out.Claims = filter.Slice(r.Claims, func(c Claim) bool {
 		return slices.ContainsFunc(out.Mounts, func(m Mount) bool { return m.Claim == c.Object.Name })

@@ -69,8 +69,7 @@ func (t *translation) forTraefik(s types.ServiceConfig) traefik.Container {
 	for _, alias := range t.aliases(s, sortedKeys(s.Networks)) {
 		c.Names = append(c.Names, strings.ToLower(alias))
 	}
-	isShared := func(label string) bool { return strings.HasPrefix(label, projects.SharedLabelPrefix) }
-	if slices.ContainsFunc(sortedKeys(p.template.Labels), isShared) {
+	if len(projects.SharedNetworks(p.template.Labels)) > 0 {
 		c.SharedNames = c.Names
 	}
 	return c
@@ -91,10 +90,11 @@ func (t *translation) addOffer(offer traefik.Offer) {
 		StringData: map[string]string{OfferKey: string(text)},
 	})
 	for _, p := range t.podOf {
-		ports := strings.Join(offer.AuthPorts[p.clusterName()], ",")
-		if len(offer.Names[p.clusterName()]) > 0 { // every project can join a shared network, and so reach all ports anyway
-			ports = "*"
+		entries := slices.Clone(offer.AuthPorts[p.clusterName()])
+		for _, network := range projects.SharedNetworks(p.template.Labels) { // its members reach all ports anyway
+			entries = append(entries, projects.SharedLabelPrefix+network)
 		}
+		ports := strings.Join(entries, ",")
 		for _, o := range p.support {
 			if service, ok := o.(*corev1.Service); ok && service.Name == p.name && ports != "" {
 				metav1.SetMetaDataAnnotation(&service.ObjectMeta, projects.AuthPortsAnnotation, ports)
@@ -118,6 +118,9 @@ func (t *translation) addRoutes() {
 	backends := map[*pod][]int32{}
 	ingressNames := names.Set{}
 	for _, r := range routes {
+		for _, text := range r.Foreign {
+			t.out.Foreign = append(t.out.Foreign, Foreign{Service: r.Container, Text: text})
+		}
 		p := t.podOf[r.Container]
 		service := p.name
 		if backend := t.podOf[r.Backend]; backend != nil {

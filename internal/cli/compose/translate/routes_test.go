@@ -66,7 +66,7 @@ services:
     "traefik.http.middlewares.password.basicauth.users=u:hash"]}
 networks: {proxy: {external: true}}`), opts)
 		for _, s := range objectsOf[*corev1.Service](r) {
-			want := map[string]string{"outpost": "*", "server": "9091"}[s.Name]
+			want := map[string]string{"outpost": projects.SharedLabelPrefix + "proxy", "server": "9091"}[s.Name]
 			if got := s.Annotations[projects.AuthPortsAnnotation]; got != want {
 				t.Errorf("the Service %s offers the ports %q, want %q", s.Name, got, want)
 			}
