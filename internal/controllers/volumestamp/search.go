@@ -165,6 +165,9 @@ func (c *searcher) settle(ctx context.Context, s *store.Snapshot, v *volume, f f
 	}
 	switch verdict.Action {
 	case points.Keep:
+		if err := c.repeatGrowth(ctx, claim, verdict.Copy); err != nil {
+			return err
+		}
 		return c.update(ctx, v, settled(v, verdict.Copy, f.Key))
 	case points.Adopt:
 		return c.adopt(ctx, search, claim, verdict.Copy)
@@ -177,6 +180,25 @@ func (c *searcher) settle(ctx context.Context, s *store.Snapshot, v *volume, f f
 	hold.Why = verdict.Why
 	hold.Choices = verdict.Choices
 	return c.update(ctx, v, claims.WithHold(v, hold))
+}
+
+// repeatGrowth raises a claim's request to the size of its data, if the state has lost a growth. The data would otherwise never fit
+// into the volume that a move or a copy makes. A refusal, as by a quota, does not hold up the pods.
+func (c *searcher) repeatGrowth(ctx context.Context, claim *corev1.PersistentVolumeClaim, data points.Copy) error {
+	const smallest, block = 4 << 20, 4096 // a node rounds the sizes of volumes up
+	if data.Capacity < max(claims.Bytes(claim.Spec.Resources.Requests.Storage()), smallest)+block {
+		return nil
+	}
+	size := resource.NewQuantity(data.Capacity, resource.BinarySI)
+	next := claim.DeepCopy()
+	next.Spec.Resources.Requests[corev1.ResourceStorage] = *size
+	_, err := c.write.Update(ctx, next)
+	if errors.Is(err, apierr.ErrForbidden) || errors.Is(err, apierr.ErrInvalid) {
+		c.events.Event(claim, corev1.EventTypeWarning, "VolumeResizeFailed",
+			fmt.Sprintf("The volume has grown to %s since the restored state, but that request is refused: %.500s", size, err))
+		return nil
+	}
+	return err
 }
 
 // isLeaving reports whether the node is about to trash the data of a volume without a claim. The hold stays, so that they keep

@@ -55,6 +55,7 @@ func newBed(t *testing.T) *bed {
 	}
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "data"}}
 	claim.Spec.VolumeName = "v"
+	claim.Spec.StorageClassName = new(claims.LocalClass)
 	claim.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
 	claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
 	class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: claims.LocalClass}}
@@ -347,6 +348,28 @@ func TestSearchBacksOff(t *testing.T) {
 			if got := wait(1); got != c.want || woken != (c.want == waitingInterval) {
 				b.Errorf("after %s: woken is %v and the interval %v, want %v", c.name, woken, got, c.want)
 			}
+		}
+	})
+}
+
+func TestLostGrowthIsRepeated(t *testing.T) {
+	run(t, "the data have 2Gi", func(b *bed) {
+		class := &storagev1.StorageClass{Provisioner: claims.LocalDriver, AllowVolumeExpansion: new(true)}
+		class.Name = claims.LocalClass
+		class.VolumeBindingMode = new(storagev1.VolumeBindingWaitForFirstConsumer)
+		b.create(class)
+		claim, _ := owner(b.snapshot(), b.volume())
+		claim = claim.DeepCopy()
+		claim.Status.Phase = corev1.ClaimBound
+		_, err := b.admin.UpdateStatus(b.Context(), claim)
+		b.no(err)
+		b.has("n1", points.Volume, "v")
+		b.rewind()
+		b.round()
+		b.wantHold("")
+		claim, _ = owner(b.snapshot(), b.volume())
+		if got := claim.Spec.Resources.Requests.Storage().String(); got != "2Gi" {
+			b.Errorf("the claim requests %s, want 2Gi", got)
 		}
 	})
 }
