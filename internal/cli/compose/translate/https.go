@@ -42,6 +42,11 @@ func (t *translation) appendHTTPSRoutes(routes []*traefik.Route, s types.Service
 		entries = []any{value}
 	}
 	r := t.about(s.Name)
+	for _, key := range sortedKeys(s.Extensions) {
+		if strings.HasPrefix(key, "x-wherry") && key != httpsKey {
+			r.warn(key, "Wherry has no such key", "write "+httpsKey)
+		}
+	}
 	for _, entry := range entries {
 		site, ok := parseSite(entry)
 		if !ok {

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/wherry-project/wherry/internal/api/projects"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/names"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/traefik"
@@ -66,7 +67,7 @@ func (t *translation) forTraefik(s types.ServiceConfig) traefik.Container {
 		return c
 	}
 	c.Host = p.clusterName()
-	for _, alias := range t.aliases(s, sortedKeys(s.Networks)) {
+	for _, alias := range filter.Slice(t.aliases(s, sortedKeys(s.Networks)), projects.IsHostname) {
 		c.Names = append(c.Names, strings.ToLower(alias))
 	}
 	if len(projects.SharedNetworks(p.template.Labels)) > 0 {

@@ -2,7 +2,7 @@
 # services.2player.restart: the number of restarts is ignored, because reboots would count too
 # services.worker.logging: ignored, because the node stores and rotates the logs
 # services.worker.network_mode: the service can still reach its node and the DNS
-# services.worker.volumes: each replica has its own /scratch, which ends with its pod; use a named volume for data that must last
+# services.worker.volumes: each replica has its own /scratch, which ends with its container; use a named volume for data that must last
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -65,8 +65,6 @@ metadata:
   labels:
     compose.wherry.dev/project: media
     compose.wherry.dev/service: 2player
-  annotations:
-    wherry.dev/dns-aliases: media-2player-1
 spec:
   selector:
     compose.wherry.dev/service: 2player
@@ -91,6 +89,8 @@ spec:
       labels:
         compose.wherry.dev/project: media
         compose.wherry.dev/service: 2player
+      annotations:
+        compose.wherry.dev/container: '{"prefix":"media-2player-","tmpfs":{"2player":[{"target":"/dev/shm","options":["mode=1777","size=67108864"]}]}}'
     spec:
       containers:
       - name: 2player
@@ -152,7 +152,7 @@ metadata:
     compose.wherry.dev/project: media
     compose.wherry.dev/service: vpn
   annotations:
-    wherry.dev/dns-aliases: media-vpn-1,vpn.home.arpa,fetcher,media-fetcher-1
+    compose.wherry.dev/names: '[{"label":"compose.wherry.dev/network.default","network":"media_default","names":["vpn","vpn.home.arpa","media-vpn-1","fetcher","media-fetcher-1"]}]'
 spec:
   selector:
     compose.wherry.dev/service: vpn
@@ -203,6 +203,7 @@ spec:
         compose.wherry.dev/project: media
         compose.wherry.dev/service: vpn
       annotations:
+        compose.wherry.dev/container: '{"prefix":"media-vpn-","hostname":"vpn.home.arpa","hostGateway":["host.docker.internal"]}'
         wherry.dev/container-options: '{"fetcher":{"ulimits":{"nofile":{"soft":1024,"hard":4096}}},"fetcher-pre-start-1":{"ulimits":{"nofile":{"soft":1024,"hard":4096}}},"vpn":{"devices":[{"hostPath":"/dev/net/tun"}]}}'
     spec:
       initContainers:
@@ -306,12 +307,7 @@ spec:
         sysctls:
         - name: net.ipv4.tcp_syncookies
           value: "1"
-      hostAliases:
-      - ip: 192.0.2.1
-        hostnames:
-        - host.docker.internal
       enableServiceLinks: false
-      hostnameOverride: vpn.home.arpa
       volumes:
       - name: media
         hostPath:
@@ -332,8 +328,6 @@ metadata:
   labels:
     compose.wherry.dev/project: media
     compose.wherry.dev/service: worker
-  annotations:
-    wherry.dev/dns-aliases: media-worker-1
 spec:
   selector:
     compose.wherry.dev/service: worker
@@ -377,6 +371,7 @@ spec:
         compose.wherry.dev/project: media
         compose.wherry.dev/service: worker
       annotations:
+        compose.wherry.dev/container: '{"prefix":"media-worker-","internal":true,"tmpfs":{"worker":[{"target":"/dev/shm","options":["mode=1777","size=67108864"]}]}}'
         wherry.dev/copy-image-files: scratch
     spec:
       containers:

@@ -6,13 +6,6 @@ metadata:
   labels:
     compose.wherry.dev/project: my_shop
 ---
-apiVersion: v1
-kind: Namespace
-metadata:
-  name: compose-network-proxy
-  labels:
-    compose.wherry.dev/shared-network: "true"
----
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -50,6 +43,16 @@ spec:
         matchExpressions:
         - key: compose.wherry.dev/project
           operator: Exists
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: wherry-compose.middlewares
+  namespace: my-shop
+  labels:
+    compose.wherry.dev/project: my_shop
+stringData:
+  offer.json: '{"middlewares":{"staff":null},"names":{"web.my-shop.svc.cluster.local.":["web","shop_web"]}}'
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -102,7 +105,7 @@ spec:
   - ReadWriteOnce
   resources:
     requests:
-      storage: 5Gi
+      storage: 1Gi
   storageClassName: local
 ---
 apiVersion: v1
@@ -125,7 +128,7 @@ metadata:
     compose.wherry.dev/project: my_shop
     compose.wherry.dev/service: my-db
   annotations:
-    wherry.dev/dns-aliases: my_db,my_shop-my_db-1,database
+    compose.wherry.dev/names: '[{"label":"compose.wherry.dev/network.back","network":"my_shop_back","names":["my_db","my_shop-my_db-1","database"]}]'
 spec:
   selector:
     compose.wherry.dev/service: my-db
@@ -175,6 +178,7 @@ spec:
         compose.wherry.dev/project: my_shop
         compose.wherry.dev/service: my-db
       annotations:
+        compose.wherry.dev/container: '{"prefix":"my_shop-my_db-","internal":true,"tmpfs":{"my-db":[{"target":"/dev/shm","options":["mode=1777","size=134217728"]}]}}'
         compose.wherry.dev/images: postgres:17=sha256:2
         wherry.dev/container-options: '{"my-db":{"stopSignal":"SIGINT"}}'
         wherry.dev/copy-image-files: db-data
@@ -185,8 +189,6 @@ spec:
         volumeMounts:
         - name: db-data
           mountPath: /var/lib/postgresql/data
-        - name: dev-shm
-          mountPath: /dev/shm
         - name: password
           readOnly: true
           mountPath: /run/secrets/password
@@ -210,13 +212,10 @@ spec:
       - name: db-data
         persistentVolumeClaim:
           claimName: db-data
-      - name: dev-shm
-        emptyDir:
-          medium: Memory
-          sizeLimit: 128Mi
       - name: password
         secret:
           secretName: my-db-password-e8dab4f086
+          defaultMode: 292
 ---
 apiVersion: v1
 kind: Service
@@ -227,7 +226,7 @@ metadata:
     compose.wherry.dev/project: my_shop
     compose.wherry.dev/service: migrate
   annotations:
-    wherry.dev/dns-aliases: my_shop-migrate-1
+    compose.wherry.dev/names: '[{"label":"compose.wherry.dev/network.back","network":"my_shop_back","names":["migrate","my_shop-migrate-1"]}]'
 spec:
   selector:
     compose.wherry.dev/service: migrate
@@ -273,6 +272,7 @@ spec:
         compose.wherry.dev/project: my_shop
         compose.wherry.dev/service: migrate
       annotations:
+        compose.wherry.dev/container: '{"prefix":"my_shop-migrate-","internal":true,"tmpfs":{"migrate":[{"target":"/dev/shm","options":["mode=1777","size=67108864"]}]}}'
         wherry.dev/start-after: my-db
     spec:
       containers:
@@ -332,27 +332,13 @@ metadata:
     compose.wherry.dev/project: my_shop
     compose.wherry.dev/service: web
   annotations:
-    wherry.dev/dns-aliases: shop_web
+    compose.wherry.dev/auth-ports: compose.wherry.dev/shared.proxy
+    compose.wherry.dev/names: '[{"label":"compose.wherry.dev/network.back","network":"my_shop_back","names":["web","shop_web"]},{"label":"compose.wherry.dev/shared.proxy","network":"proxy","names":["web","shop_web"]}]'
 spec:
   selector:
     compose.wherry.dev/service: web
   clusterIP: None
   publishNotReadyAddresses: true
----
-apiVersion: v1
-kind: Service
-metadata:
-  name: my-shop-web-71057c58f3
-  namespace: compose-network-proxy
-  labels:
-    compose.wherry.dev/owner: my-shop
-    compose.wherry.dev/project: my_shop
-    compose.wherry.dev/service: web
-  annotations:
-    wherry.dev/dns-aliases: web,shop_web
-spec:
-  type: ExternalName
-  externalName: web.my-shop.svc.cluster.local
 ---
 apiVersion: v1
 kind: Secret
@@ -439,27 +425,6 @@ spec:
   selector:
     compose.wherry.dev/service: web
 ---
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: web.routed
-  namespace: my-shop
-  labels:
-    compose.wherry.dev/project: my_shop
-    compose.wherry.dev/service: web
-spec:
-  podSelector:
-    matchLabels:
-      compose.wherry.dev/service: web
-  ingress:
-  - ports:
-    - protocol: TCP
-      port: 80
-    from:
-    - namespaceSelector:
-        matchLabels:
-          kubernetes.io/metadata.name: wherry-ingress
----
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -485,6 +450,7 @@ spec:
         compose.wherry.dev/service: web
         compose.wherry.dev/shared.proxy: "true"
       annotations:
+        compose.wherry.dev/container: '{"name":"shop_web","prefix":"my_shop-web-","tmpfs":{"web":[{"target":"/tmp","options":["size=64m"]},{"target":"/dev/shm","options":["mode=1777","size=67108864"]}]}}'
         compose.wherry.dev/images: example.com/shop:2=sha256:1
         wherry.dev/copy-image-files: web-shop
         wherry.dev/start-after: my-db
@@ -526,8 +492,6 @@ spec:
           subPath: large
         - name: web-shop
           mountPath: /var/cache/shop
-        - name: tmp
-          mountPath: /tmp
         readinessProbe:
           exec:
             command:
@@ -549,9 +513,6 @@ spec:
       nodeSelector:
         kubernetes.io/hostname: n1
       automountServiceAccountToken: false
-      dnsConfig:
-        searches:
-        - compose-network-proxy.svc.cluster.local
       enableServiceLinks: false
       volumes:
       - name: conf
@@ -573,7 +534,3 @@ spec:
       - name: web-shop
         persistentVolumeClaim:
           claimName: web-shop
-      - name: tmp
-        emptyDir:
-          medium: Memory
-          sizeLimit: 64Mi
