@@ -354,10 +354,6 @@ func TestSearchBacksOff(t *testing.T) {
 
 func TestLostGrowthIsRepeated(t *testing.T) {
 	run(t, "the data have 2Gi", func(b *bed) {
-		class := &storagev1.StorageClass{Provisioner: claims.LocalDriver, AllowVolumeExpansion: new(true)}
-		class.Name = claims.LocalClass
-		class.VolumeBindingMode = new(storagev1.VolumeBindingWaitForFirstConsumer)
-		b.create(class)
 		claim, _ := owner(b.snapshot(), b.volume())
 		claim = claim.DeepCopy()
 		claim.Status.Phase = corev1.ClaimBound
