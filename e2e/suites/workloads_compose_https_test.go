@@ -87,8 +87,10 @@ services:
 	awaitPage(b, "http://own.home.arpa/", "", "200  hello")
 
 	t.Log("a tenant reaches no port that the project does not route, even by an ExternalName")
+	// ingressd resolves the name of a project's Service only through a second ExternalName.
 	wiki.Do(`wherry -n kube-system patch configmap wherry -p '{"data":{"ingress-external-names":"true"}}'
-		wherry create service externalname thief --external-name=plain.wiki.svc.cluster.local
+		wherry create service externalname hop --external-name=plain.wiki.svc.cluster.local
+		wherry create service externalname thief --external-name=hop.default.svc.cluster.local
 		wherry create ingress thief --rule='thief.home.arpa/*=thief:8000'
 		wherry create ingress asks --rule='asks.home.arpa/*=thief:8000' \
 			--annotation=nginx.ingress.kubernetes.io/auth-url=http://sso.login.svc:8000/cgi-bin/verify`)
