@@ -101,11 +101,25 @@ func TestUndoAfterTheClaimWasReplaced(t *testing.T) {
 // After a restore of the cluster's state, the template may be older than the data. The update that catches up has no way back.
 func TestNoUndoOntoNewerData(t *testing.T) {
 	withBothKinds(t, func(w *rollbackCluster) {
-		w.unseen(func() {
-			hold := claims.Hold{Reason: claims.OtherVersion, Images: []string{"migration=good:2"}}
-			must(w.api.As(volumestamp.Identity.User).Update(w.t.Context(), claims.WithHold(w.volumeOf("b-app-0"), hold)))
-		})
+		w.lastRan("b-app-0", w.workload().Template.Spec.Containers[0].Name+"=good:2")
 		w.update("good:2")
 		w.wantNoUndo("had written claim b-app-0 before its snapshot")
+	})
+}
+
+func TestUndoAfterAForgottenJob(t *testing.T) {
+	withData(t, func(w *rollbackCluster) {
+		w.lastRan("b-app-0", "dump=tools:1")
+		w.update("good:2")
+		w.undo()
+		w.want("good:1", rollback.RolledBack, "v1")
+	})
+}
+
+// lastRan holds the volume of a claim, as if the state had lost that a container has run on it.
+func (w *rollbackCluster) lastRan(claim, entry string) {
+	w.unseen(func() {
+		hold := claims.Hold{Reason: claims.OtherVersion, Images: []string{entry}}
+		must(w.api.As(volumestamp.Identity.User).Update(w.t.Context(), claims.WithHold(w.volumeOf(claim), hold)))
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -86,10 +87,23 @@ func (p point) volumesOf(u *rollback.Update, ordinal int) ([]rollback.Volume, er
 			Snapshot: fmt.Sprintf("%s-update-%s%d", strings.TrimRight(claim[:min(len(claim), 200)], "-."), p.seen.id, len(volumes)),
 			Transfer: claims.TransferOf(v).ID,
 
-			OtherVersion: len(claims.HoldOf(v).Images) > 0,
+			OtherVersion: ranOtherVersion(v, old),
 		})
 	}
 	return volumes, nil
+}
+
+// ranOtherVersion reports whether the containers of a template, which may be nil, have last run on a held volume with other images.
+// Other containers do not count: the hold keeps the entry of a finished Job for ever.
+func ranOtherVersion(v *corev1.PersistentVolume, t *corev1.PodTemplateSpec) bool {
+	if t == nil {
+		return false
+	}
+	var images []string
+	for _, c := range slices.Concat(t.Spec.InitContainers, t.Spec.Containers) {
+		images = append(images, c.Name+"="+c.Image)
+	}
+	return len(claims.OtherImages(claims.HoldOf(v).Images, images)) > 0
 }
 
 // making is the progress of a point that is being made.
