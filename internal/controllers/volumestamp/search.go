@@ -165,7 +165,7 @@ func (c *searcher) settle(ctx context.Context, s *store.Snapshot, v *volume, f f
 	}
 	switch verdict.Action {
 	case points.Keep:
-		if err := c.repeatGrowth(ctx, claim, verdict.Copy); err != nil {
+		if err := c.repeatGrowth(ctx, v, claim, verdict.Copy); err != nil {
 			return err
 		}
 		return c.update(ctx, v, settled(v, verdict.Copy, f.Key))
@@ -184,9 +184,10 @@ func (c *searcher) settle(ctx context.Context, s *store.Snapshot, v *volume, f f
 
 // repeatGrowth raises a claim's request to the size of its data, if the state has lost a growth. The data would otherwise never fit
 // into the volume that a move or a copy makes. A refusal, as by a quota, does not hold up the pods.
-func (c *searcher) repeatGrowth(ctx context.Context, claim *corev1.PersistentVolumeClaim, data points.Copy) error {
+func (c *searcher) repeatGrowth(ctx context.Context, v *volume, claim *corev1.PersistentVolumeClaim, data points.Copy) error {
 	const smallest, block = 4 << 20, 4096 // a node rounds the sizes of volumes up
-	if data.Capacity < max(claims.Bytes(claim.Spec.Resources.Requests.Storage()), smallest)+block {
+	known := max(claims.Bytes(claim.Spec.Resources.Requests.Storage()), claims.Bytes(v.Spec.Capacity.Storage()), smallest)
+	if data.Capacity < known+block {
 		return nil
 	}
 	size := resource.NewQuantity(data.Capacity, resource.BinarySI)

@@ -353,7 +353,19 @@ func TestSearchBacksOff(t *testing.T) {
 }
 
 func TestLostGrowthIsRepeated(t *testing.T) {
+	testRequestForLargerData(t, "1Gi", "2Gi")
+}
+
+// A higher request would make the API refuse the user's manifest.
+func TestRequestStaysIfTheVolumeIsLargeEnough(t *testing.T) {
+	testRequestForLargerData(t, "2Gi", "1Gi")
+}
+
+func testRequestForLargerData(t *testing.T, capacity, want string) {
 	run(t, "the data have 2Gi", func(b *bed) {
+		v := b.volume().DeepCopy()
+		v.Spec.Capacity[corev1.ResourceStorage] = resource.MustParse(capacity)
+		b.update(v)
 		claim, _ := owner(b.snapshot(), b.volume())
 		claim = claim.DeepCopy()
 		claim.Status.Phase = corev1.ClaimBound
@@ -364,8 +376,8 @@ func TestLostGrowthIsRepeated(t *testing.T) {
 		b.round()
 		b.wantHold("")
 		claim, _ = owner(b.snapshot(), b.volume())
-		if got := claim.Spec.Resources.Requests.Storage().String(); got != "2Gi" {
-			b.Errorf("the claim requests %s, want 2Gi", got)
+		if got := claim.Spec.Resources.Requests.Storage().String(); got != want {
+			b.Errorf("the claim requests %s, want %s", got, want)
 		}
 	})
 }
