@@ -233,6 +233,24 @@ func TestOrphanedSnapshotsGoOnlyOnRequest(t *testing.T) {
 	})
 }
 
+// The leader of a restored state asks before the nodes have connected.
+func TestLostSnapshotShowsSoonAfterItsNodeConnects(t *testing.T) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
+		w.take("first", "")
+		w.disks.locked(func() {
+			clear(w.disks.snapshots)
+			w.disks.refusal = apierr.Unavailable("not connected")
+		})
+		w.reportCount("0")
+		pass(time.Second)
+		w.disks.locked(func() { w.disks.refusal = nil })
+		pass(5 * time.Second)
+		if _, err := snapshots.Find(w.store.Mem().Snapshot(), "default", "first"); err == nil {
+			t.Error("the snapshot is still offered")
+		}
+	})
+}
+
 func TestLostSnapshotSaysSo(t *testing.T) {
 	withSnapshots(t, func(_ *testing.T, w snapshotCluster) {
 		w.take("first", "")

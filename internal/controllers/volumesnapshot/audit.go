@@ -26,6 +26,8 @@ const (
 	// auditInterval is how often a node that has snapshots is asked for them, and auditRetry how soon a node that is down.
 	auditInterval = time.Hour
 	auditRetry    = time.Minute
+	// connectRetry is for a node that counts as ready. Until it answers, a restored state offers snapshots that were deleted since.
+	connectRetry = 2 * time.Second
 	// maxOrphans limits the contents that the answers of one node can cause.
 	maxOrphans = 100
 )
@@ -107,6 +109,9 @@ func (c *controller) audit(ctx context.Context, s *store.Snapshot, key reconcile
 	defer cancel()
 	present, err := c.disk(name).Snapshots(call)
 	if errors.Is(err, apierr.ErrUnavailable) { // `wherry status` reports the node
+		if nodeReady(s, name) {
+			return connectRetry, nil
+		}
 		return auditRetry, nil
 	}
 	if err == nil {
