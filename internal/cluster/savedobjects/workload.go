@@ -40,6 +40,7 @@ func TemplateOf(obj api.Object) *corev1.PodTemplateSpec {
 func podOn(workload api.Object, claim string) *corev1.Pod {
 	pod := &corev1.Pod{}
 	if template := TemplateOf(workload); template != nil {
+		pod.Annotations = template.Annotations
 		pod.Spec = template.Spec
 	}
 	set, stateful := workload.(*appsv1.StatefulSet)

@@ -10,6 +10,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/api/projects"
 )
 
 // StampAnnotation says whose data a local volume has, on which node and in which generation, with the control plane's signature.
@@ -40,7 +42,7 @@ type Stamp struct {
 	Directory string `json:"directory,omitempty"`
 	// Origin is the ID of the last transfer that has given the volume its data.
 	Origin string `json:"origin,omitempty"`
-	// Images has the containers that last ran on the data, sorted, as CONTAINER=IMAGE.
+	// Images has the containers that last ran on the data, sorted, as CONTAINER=IMAGE. The ID of a pinned image follows after a space.
 	Images []string `json:"images,omitempty"`
 	Descent
 }
@@ -95,10 +97,18 @@ func StampOf(key []byte, v *corev1.PersistentVolume) (Stamp, bool) {
 
 // ImagesOn returns the containers of a pod that mount a claim, as in Stamp.Images.
 func ImagesOn(claim string, pod *corev1.Pod) []string {
-	return ImagesMounting(&pod.Spec, func(v *corev1.Volume) bool { return Of(pod, v) == claim })
+	images := ImagesMounting(&pod.Spec, func(v *corev1.Volume) bool { return Of(pod, v) == claim })
+	pins := projects.PinsOf(pod.Annotations)
+	for i, entry := range images {
+		_, name := SplitImage(entry)
+		if id := pins[name].ID; id != "" && len(entry)+len(id) < maxImageEntry {
+			images[i] += " " + id
+		}
+	}
+	return images
 }
 
-// ImagesMounting is ImagesOn for the volumes that match.
+// ImagesMounting is ImagesOn for the volumes that match, without pins.
 func ImagesMounting(s *corev1.PodSpec, match func(*corev1.Volume) bool) []string {
 	matches := func(m corev1.VolumeMount) bool {
 		return slices.ContainsFunc(s.Volumes, func(v corev1.Volume) bool { return v.Name == m.Name && match(&v) })
@@ -112,10 +122,16 @@ func ImagesMounting(s *corev1.PodSpec, match func(*corev1.Volume) bool) []string
 	return images
 }
 
-// SplitImage returns the parts of an entry of Stamp.Images.
+// SplitImage returns the names in an entry of Stamp.Images.
 func SplitImage(entry string) (container, image string) {
 	container, image, _ = strings.Cut(entry, "=")
+	image, _, _ = strings.Cut(image, " ")
 	return container, image
+}
+
+// sameImage compares two entries of Stamp.Images. Pins count only if both have one.
+func sameImage(a, b string) bool {
+	return a == b || strings.HasPrefix(a, b+" ") || strings.HasPrefix(b, a+" ")
 }
 
 // MergeImages returns the images of a stamp after the present containers have run. The entries of other containers stay while
@@ -131,7 +147,8 @@ func MergeImages(former, present []string) []string {
 func OtherImages(last, wanted []string) []string {
 	var other []string
 	for _, entry := range wanted {
-		if ran := sameContainer(last, entry); !slices.Contains(ran, entry) {
+		ran := sameContainer(last, entry)
+		if !slices.ContainsFunc(ran, func(former string) bool { return sameImage(former, entry) }) {
 			other = append(other, ran...)
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/projects"
 )
 
 func TestOnlyTheKeySignsAStamp(t *testing.T) {
@@ -65,5 +67,28 @@ func TestUnreadableHoldStillHolds(t *testing.T) {
 	v.Annotations = map[string]string{HoldAnnotation: "{"}
 	if Arriving(v) == "" {
 		t.Error("pods may start")
+	}
+}
+
+func TestPinTellsTheVersionsOfATagApart(t *testing.T) {
+	pinned := func(id string) []string {
+		pod := &corev1.Pod{}
+		pod.Annotations = map[string]string{projects.ImagesAnnotation: "pg:latest=" + id}
+		pod.Spec.Volumes = []corev1.Volume{{Name: "v"}}
+		pod.Spec.Volumes[0].PersistentVolumeClaim = &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}
+		pod.Spec.Containers = []corev1.Container{{Name: "db", Image: "pg:latest", VolumeMounts: []corev1.VolumeMount{{Name: "v"}}}}
+		return ImagesOn("data", pod)
+	}
+	held := ChangedImages(pinned("sha256:1"), pinned("sha256:2"))
+	for id, waits := range map[string]bool{"sha256:1": true, "sha256:2": false, "": false} {
+		if got := OtherImages(held, pinned(id)); (len(got) > 0) != waits {
+			t.Errorf("a pod with the pin %q lacks %q; want it to wait: %v", id, got, waits)
+		}
+	}
+	if got := OtherImages(pinned(""), pinned("sha256:1")); len(got) > 0 {
+		t.Errorf("after a stamp without a pin, a pod lacks %q", got)
+	}
+	if _, got := SplitImage(pinned("sha256:1")[0]); got != "pg:latest" {
+		t.Errorf("the image is named %q, want pg:latest", got)
 	}
 }
