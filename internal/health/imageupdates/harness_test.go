@@ -56,6 +56,8 @@ type testCluster struct {
 	pullError error
 	// makePoint stands for the making of a restore point.
 	makePoint func(context.Context) error
+	// spared has, for each restore point, the point that it must not displace.
+	spared []string
 	// write, if set, replaces the updater's write.
 	write     func(context.Context, api.Object) error
 	questions []string

@@ -61,6 +61,8 @@ type result struct {
 	// Tried has the images that automatic updates have set. It outlasts the checks. An annotation could not hold it,
 	// because `kubectl rollout undo` replaces a Deployment's annotations.
 	Tried []string `json:"tried,omitempty"`
+	// GoodPoint is the last restore point of a Compose service that did not follow a failed update. It outlasts the checks too.
+	GoodPoint string `json:"goodPoint,omitempty"`
 }
 
 // finding is a container that is outdated, or could not be checked.
@@ -110,6 +112,7 @@ func (c *Checker) save(ctx context.Context, w *workload, r result) error {
 	}
 	return c.change(ctx, w, func(stored *result) {
 		r.Tried = stored.Tried
+		r.GoodPoint = stored.GoodPoint
 		*stored = r
 	})
 }

@@ -97,7 +97,7 @@ func (u Updater) updateWithPoint(ctx context.Context, w *workload, plan *updatep
 			return noPoint(err)
 		}
 	}
-	if _, err := u.Points.Make(ctx, plan, ""); err != nil {
+	if err := u.makePoint(ctx, w, plan); err != nil {
 		return noPoint(err)
 	}
 	snap, err := u.snapshot(ctx)
@@ -114,6 +114,24 @@ func (u Updater) updateWithPoint(ctx context.Context, w *workload, plan *updatep
 	next := now.withImages(images)
 	savedobjects.SetReplicas(next, savedobjects.Replicas(w.Object))
 	return u.write(ctx, now, next, images, false)
+}
+
+// makePoint makes the point of a plan. While updates fail, the point before the first failure stays: the later points have the
+// data as a failed version has left them.
+func (u Updater) makePoint(ctx context.Context, w *workload, plan *updatepoints.Plan) error {
+	r, err := w.stored()
+	if err != nil {
+		return err
+	}
+	var keep string
+	if rollback.RecordOf(w).Failure != nil {
+		keep = r.GoodPoint
+	}
+	id, err := u.Points.Make(ctx, plan, keep)
+	if err != nil || keep != "" {
+		return err
+	}
+	return u.change(ctx, w, func(r *result) { r.GoodPoint = id })
 }
 
 // stopped is a workload with the replicas that it had.

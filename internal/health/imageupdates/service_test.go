@@ -2,6 +2,7 @@ package imageupdates
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"runtime"
 	"testing"
@@ -17,18 +18,23 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/cluster/updatepoints"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 func (c *testCluster) Plan(ctx context.Context, namespace string, versions map[string]string) (*updatepoints.Plan, error) {
 	return updatepoints.Maker{Store: c.store, Nodes: c}.Plan(ctx, namespace, versions)
 }
 
-func (c *testCluster) Make(ctx context.Context, _ *updatepoints.Plan, _ string) (string, error) {
+func (c *testCluster) Make(ctx context.Context, _ *updatepoints.Plan, keep string) (id string, _ error) {
 	if n := *c.get("a/web").Spec.Replicas; n != 0 {
 		c.Errorf("the point is made while the service has %d replicas", n)
 	}
-	c.locked(func() { c.events = append(c.events, "point") })
-	return "POINT", c.makePoint(ctx)
+	c.locked(func() {
+		c.events = append(c.events, "point")
+		c.spared = append(c.spared, keep)
+		id = fmt.Sprint("P", len(c.spared))
+	})
+	return id, c.makePoint(ctx)
 }
 
 func (*testCluster) CopyDirectory(
@@ -122,4 +128,21 @@ func TestServiceResumesAfterItsRestorePoint(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestFailedUpdatesSpareTheLastGoodPoint(t *testing.T) {
+	inCluster(t, func(c *testCluster) {
+		c.makePoint = func(context.Context) error { return nil }
+		c.startService(withDirectory)
+		c.pass(time.Minute)
+		failed := &rollback.Failure{Revision: "next", Cause: rollback.Overdue}
+		for i, outcome := range []*rollback.Failure{failed, failed, failed, nil, failed} {
+			d := c.get("a/web")
+			d.Annotations[rollback.RecordAnnotation] = rollback.Record{Current: "first", Failure: outcome}.String()
+			c.complete(d)
+			c.push(fmt.Sprint("app:1=", i+3))
+			c.pass(26 * time.Hour)
+		}
+		c.locked(func() { c.expect("the spared points", c.spared, "", "P1", "P1", "P1", "", "P5") })
+	})
 }
