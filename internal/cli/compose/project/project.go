@@ -249,7 +249,7 @@ func (o Options) load(ctx context.Context, in *inputs, sources writtenSources) (
 	}
 	loaded, err := options.LoadProject(ctx)
 	if err != nil {
-		return nil, cmp.Or(misspelt(slices.Sorted(maps.Keys(in.dirsOf))), err)
+		return nil, errors.Join(misspelt(slices.Sorted(maps.Keys(in.dirsOf))), err)
 	}
 	return loaded, nil
 }

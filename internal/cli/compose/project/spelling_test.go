@@ -17,6 +17,7 @@ func TestMisspeltKeyHasLineAndSuggestion(t *testing.T) {
 		{"in an included file", "include: [other.yaml]", `other.yaml:2: unknown key "services.db.imgae"`},
 		{"like no key", web + "    interval: 1s", `:4: unknown key "services.web.interval": check its indentation`},
 		{"another mistake", web + "    x-mine: 1\n    labels: {any: a}\n    read_only: []", "read_only must be a"},
+		{"beside another mistake", web + "    usre: a\n    command: ${UNSET:?is needed}", "is needed"},
 		{"a tolerated key", "include: [{Path: absent.yaml}]", "absent.yaml"},
 		{"an alias of itself", "services: &a {web: {<<: *a}}", "web"},
 	} {
