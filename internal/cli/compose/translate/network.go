@@ -187,3 +187,38 @@ func (w *networks) create(n network) {
 		Ingress:     []networkingv1.NetworkPolicyIngressRule{{From: []networkingv1.NetworkPolicyPeer{n.peer()}}},
 	}))
 }
+
+// checkVPN warns of the traffic that a VPN's firewall may drop, and of the queries that pass its tunnel by.
+func (p *pod) checkVPN(all []*pod) {
+	i := slices.IndexFunc(p.members, isVPN)
+	if i < 0 || p.spec.HostNetwork {
+		return
+	}
+	r := p.about(p.members[i].Name)
+	if p.hasNeighbors(all) {
+		r.warn("networks", "other containers are not in this VPN's subnet, so its firewall may drop connections to and from them",
+			"allow the containers' range there, by default 10.244.0.0/16; gluetun has FIREWALL_OUTBOUND_SUBNETS for that")
+	}
+	if p.spec.DNSPolicy != corev1.DNSNone && !p.isolated {
+		r.warn("dns", "queries to the container's default DNS server bypass this VPN's tunnel", "set `dns` to a server behind the tunnel")
+	}
+}
+
+// isVPN reports whether a service has what it takes for a tunnel and a firewall.
+func isVPN(s types.ServiceConfig) bool {
+	const tun = "/dev/net/tun"
+	hasDevice := slices.ContainsFunc(s.Devices, func(d types.DeviceMapping) bool { return d.Source == tun }) ||
+		slices.ContainsFunc(s.Volumes, func(v types.ServiceVolumeConfig) bool { return v.Source == tun })
+	return hasDevice && (s.Privileged || slices.Contains(capabilities(s.CapAdd), "NET_ADMIN"))
+}
+
+// hasNeighbors reports whether a network of the pod has another of the pods, or is open to other projects.
+func (p *pod) hasNeighbors(all []*pod) bool {
+	for label := range p.template.Labels {
+		joins := func(other *pod) bool { return other != p && other.template.Labels[label] != "" }
+		if strings.HasPrefix(label, projects.NetworkLabelPrefix) && slices.ContainsFunc(all, joins) {
+			return true
+		}
+	}
+	return len(projects.SharedNetworks(p.template.Labels)) > 0
+}

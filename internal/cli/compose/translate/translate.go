@@ -82,6 +82,7 @@ func Project(p *project.Project, f Options) *Result {
 	publishPorts(t, pods)
 	t.addRoutes()
 	for _, pod := range pods {
+		pod.checkVPN(pods)
 		pod.checkHealthConditions()
 		t.out.Workloads = append(t.out.Workloads, pod.workload())
 	}

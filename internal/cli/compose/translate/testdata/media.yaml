@@ -1,5 +1,6 @@
 # volumes.nas.driver_opts: the data are on 192.0.2.2, and are not backed up
 # services.2player.restart: the number of restarts is ignored, because reboots would count too
+# services.vpn.dns: queries to the container's default DNS server bypass this VPN's tunnel; set `dns` to a server behind the tunnel
 # services.worker.logging: ignored, because the node stores and rotates the logs
 # services.worker.network_mode: the service can still reach its node and the DNS
 # services.worker.volumes: each replica has its own /scratch, which ends with its container; use a named volume for data that must last
