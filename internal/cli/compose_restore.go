@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,6 +17,21 @@ import (
 	"github.com/wherry-project/wherry/internal/report"
 )
 
+// projectTerms words messages about a namespace for the user of its Compose project.
+type projectTerms struct{ name, namespace, command string }
+
+func termsOf(c deploy.Config) projectTerms {
+	return projectTerms{name: c.Name, namespace: c.Namespace, command: c.Command()}
+}
+
+// word is report.InComposeTerms, and also replaces the commands that `wherry compose` has too.
+func (t projectTerms) word(message string) string {
+	for _, verb := range []string{" history", " restore"} {
+		message = strings.ReplaceAll(message, "`wherry -n "+t.namespace+verb, "`"+t.command+verb)
+	}
+	return report.InComposeTerms(message)
+}
+
 func (c *composeCommands) history() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "history [KIND/NAME|DIRECTORY]",
@@ -25,7 +41,7 @@ func (c *composeCommands) history() *cobra.Command {
 	}
 	output := historyOutputFlag(cmd)
 	cmd.RunE = c.withName(noArguments, func(ctx context.Context, p *deploy.Project, _ *project.Project, args []string) error {
-		return c.withHistory(func(client wherryv1.HistoryClient) error {
+		return c.withHistory(termsOf(p.Config), func(client wherryv1.HistoryClient) error {
 			return c.printProjectHistory(ctx, client, p.Namespace, args, *output)
 		})
 	})
@@ -57,9 +73,9 @@ func (c *composeCommands) restore() *cobra.Command {
 		restoreFiles := func() (bool, error) {
 			return p.RestoreFiles(ctx, deploy.FilesOptions{Directory: dir, OnlyMissing: r.to == "", DryRun: r.dryRun})
 		}
-		return c.withHistory(func(client wherryv1.HistoryClient) error {
+		return c.withHistory(termsOf(p.Config), func(client wherryv1.HistoryClient) error {
 			r.client = client
-			r.project = p.Name
+			r.project = termsOf(p.Config)
 			r.ask = r.asker()
 			return r.runWithFiles(ctx, p.Namespace, args, restoreFiles)
 		})
@@ -67,14 +83,14 @@ func (c *composeCommands) restore() *cobra.Command {
 	return cmd
 }
 
-func (c *composeCommands) withHistory(do func(wherryv1.HistoryClient) error) error {
+func (c *composeCommands) withHistory(terms projectTerms, do func(wherryv1.HistoryClient) error) error {
 	conn, err := c.connect(c.address)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 	if err := do(wherryv1.NewHistoryClient(conn)); err != nil {
-		return errors.New(report.InComposeTerms(err.Error()))
+		return errors.New(terms.word(err.Error()))
 	}
 	return nil
 }

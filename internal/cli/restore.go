@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,7 +20,6 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
-	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
@@ -37,8 +37,8 @@ const restoreTimeout = 7 * 24 * time.Hour
 type restoring struct {
 	*console
 	client wherryv1.HistoryClient
-	// project is the name of the Compose project, if any.
-	project string
+	// project is the Compose project, or the zero value.
+	project projectTerms
 	// ask is nil without a terminal.
 	ask func(ctx context.Context, question string) (string, error)
 
@@ -50,10 +50,10 @@ type restoring struct {
 
 // word returns a message in the terms of the user's command.
 func (r *restoring) word(message string) string {
-	if r.project == "" {
+	if r.project.name == "" {
 		return message
 	}
-	return report.InComposeTerms(message)
+	return r.project.word(message)
 }
 
 func (r *restoring) addFlags(cmd *cobra.Command) {
@@ -167,10 +167,9 @@ func (r *restoring) request(namespace string, args []string, now time.Time) (*wh
 
 // commandLine returns the command without --to.
 func (r *restoring) commandLine(namespace string, args []string) string {
-	words := append([]string{"wherry", "-n", namespace, "restore"}, args...)
-	if r.project != "" { // only this command brings the project's files back
-		words = slices.Insert(words, 1, "compose", "-p", r.project)
-	}
+	// Only `wherry compose` brings a project's files back.
+	program := cmp.Or(r.project.command, translate.ShellLine("wherry", "-n", namespace))
+	words := append([]string{"restore"}, args...)
 	if r.as != "" {
 		words = append(words, "--as", r.as)
 	}
@@ -186,7 +185,7 @@ func (r *restoring) commandLine(namespace string, args []string) string {
 	if r.yes {
 		words = append(words, "--yes")
 	}
-	return translate.ShellLine(words...)
+	return program + " " + translate.ShellLine(words...)
 }
 
 func (r *restoring) plan(ctx context.Context, request *wherryv1.RestoreApplicationRequest) (plan *wherryv1.RestorePlan, err error) {

@@ -15,9 +15,9 @@ import (
 
 func (r *restoring) printPlan(namespace string, plan *wherryv1.RestorePlan) error {
 	if plan.GetRunning() {
-		fmt.Fprintf(r.Out, "This restore is running in %s %s:\n", r.word("namespace"), cmp.Or(r.project, namespace))
+		fmt.Fprintf(r.Out, "This restore is running in %s %s:\n", r.word("namespace"), cmp.Or(r.project.name, namespace))
 	} else {
-		fmt.Fprintf(r.Out, "Plan for %s %s:\n", r.word("namespace"), cmp.Or(r.project, namespace))
+		fmt.Fprintf(r.Out, "Plan for %s %s:\n", r.word("namespace"), cmp.Or(r.project.name, namespace))
 	}
 	w := newTable(r.Out)
 	if len(plan.GetClaims()) > 0 {

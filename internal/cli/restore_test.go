@@ -12,6 +12,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -169,6 +170,19 @@ func TestTimeLeft(t *testing.T) {
 	} {
 		if got := rate.describe(tt.megabytes*1e6, 100e6, time.Unix(tt.second, 0)); got != tt.want {
 			t.Errorf("second %d: got %q, want %q", tt.second, got, tt.want)
+		}
+	}
+}
+
+func TestHintsStayInCompose(t *testing.T) {
+	for named, command := range map[bool]string{false: "wherry compose -p a_b", true: "wherry compose -p a_b -n a-b"} {
+		r := &restoring{project: termsOf(deploy.Config{Name: "a_b", Namespace: "a-b", Named: named})}
+		if got, want := r.commandLine("a-b", nil), command+" restore"; got != want {
+			t.Errorf("got the command %q, want %q", got, want)
+		}
+		const others = ", `wherry -n a-b volume list`, `wherry -n c history`"
+		if got, want := r.word("`wherry -n a-b history`"+others), "`"+command+" history`"+others; got != want {
+			t.Errorf("got the message %q, want %q", got, want)
 		}
 	}
 }

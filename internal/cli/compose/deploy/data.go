@@ -128,7 +128,7 @@ func (p *dataPlan) planData(ctx context.Context) error {
 func (p *dataPlan) checkClaim(ctx context.Context, c translate.Claim, live *corev1.PersistentVolumeClaim) error {
 	switch {
 	case live.DeletionTimestamp != nil:
-		p.found.refuse("claim %s is being deleted: `wherry -n %s restore pvc/%[1]s` says how to keep its data", live.Name, p.Namespace)
+		p.found.refuse("claim %s is being deleted: `%s restore pvc/%[1]s` says how to keep its data", live.Name, p.scope.command)
 	case !p.scope.owns(live) && !c.External && !p.scope.owns(p.namespace):
 		p.found.refuse("claim %s exists, and is not of this project: rename the volume, or declare it as external", live.Name)
 	}
@@ -167,8 +167,8 @@ func (p *dataPlan) planClaim(c translate.Claim, mounts []mount, inventory func()
 	emptyByName := choice == startEmpty && byName
 	switch {
 	case wasUsed && !exists && !byName: // a flag for all volumes is no consent to the loss of this claim
-		p.found.refuse("claim %s, which had the data of service %s, is gone: bring it back with `wherry -n %s restore pvc/%[1]s`, "+
-			"or pass --empty=%[4]s", name, mounts[0].Service, p.Namespace, flagName)
+		p.found.refuse("claim %s, which had the data of service %s, is gone: bring it back with `%s restore pvc/%[1]s`, "+
+			"or pass --empty=%[4]s", name, mounts[0].Service, p.scope.command, flagName)
 	case c.From != "" && !emptyByName:
 		p.planUpload(c, old, choice)
 	case exists && choice == startEmpty: // the claim keeps what it has

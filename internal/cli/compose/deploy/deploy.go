@@ -77,7 +77,7 @@ type Project struct {
 
 // New returns a project. It does not contact the cluster.
 func New(c Config) *Project {
-	p := &Project{Config: c, scope: scope{name: c.Name, namespace: c.Namespace}}
+	p := &Project{Config: c, scope: scope{name: c.Name, namespace: c.Namespace, command: c.Command()}}
 	p.out = &printer{scope: p.scope, ask: c.Ask, stdout: c.Out, stderr: c.ErrOut}
 	p.store = &stateStore{scope: p.scope, named: c.Named, kube: c.Kube, dynamic: c.Dynamic}
 	p.nodes = &nodeChooser{namespace: c.Namespace, kube: c.Kube, host: c.Host}

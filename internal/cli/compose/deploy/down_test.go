@@ -56,7 +56,7 @@ volumes: {data: {}, outside: {external: true}, later: {}, manual: {}, busy: {}, 
 	declared := []string{"shop_data", "shop_manual", "shop_busy", "shop_former"} // later has become external, or has left the file
 	w.must(w.project().Down(t.Context(), DownOptions{Volumes: true, Declared: declared}))
 	w.has(claimsResource, "busy", "files", "former", "later", "manual", "outside")
-	w.printed("`wherry -n shop restore pvc/data`", "Volume files  Kept")
+	w.printed("`wherry compose -p shop restore pvc/data`", "Volume files  Kept")
 	w.inSequence(w.up(fmt.Sprintf(file, ""), UpOptions{}), "create persistentvolumeclaims/shop/data")
 }
 

@@ -103,8 +103,8 @@ func (p *dataPlan) checkDeleted(ctx context.Context, fresh []translate.Claim) er
 	for _, c := range fresh {
 		if slices.Contains(deleted, c.Object.Name) {
 			p.found.refuse("claim %s was deleted, but the trash or a backup has its data: bring them back with "+
-				"`wherry -n %s restore`, or pass --empty",
-				c.Object.Name, p.Namespace)
+				"`%s restore`, or pass --empty",
+				c.Object.Name, p.scope.command)
 		}
 	}
 	return nil

@@ -51,7 +51,7 @@ func TestDeletedNamespaceStartsNoEmptyVolume(t *testing.T) {
 	w := newFixture(t)
 	w.SavedData = func(context.Context, string) ([]string, error) { return []string{"data"}, nil }
 	for _, o := range []UpOptions{{}, {Import: []string{All}}} {
-		w.refused(w.tryUp(database("data:/d"), o), "`wherry -n shop restore`", "--empty")
+		w.refused(w.tryUp(database("data:/d"), o), "`wherry compose -p shop restore`", "--empty")
 	}
 	w.up(database("data:/d"), UpOptions{Empty: []string{All}})
 	w.must(w.project().Down(t.Context(), DownOptions{Volumes: true}))

@@ -12,7 +12,11 @@ import (
 )
 
 // scope knows which objects are a project's, and what its containers are called.
-type scope struct{ name, namespace string }
+type scope struct {
+	name, namespace string
+	// command is the result of Config.Command.
+	command string
+}
 
 func (p scope) label() string { return translate.ProjectLabelValue(p.name) }
 
@@ -38,4 +42,13 @@ func (p scope) oneOffInstance(pod *corev1.Pod) instance {
 // containerName returns the name that Docker gives a container.
 func (p scope) containerName(s service, index int) string {
 	return cmp.Or(s.Alias, p.name+"-"+s.shortName(index))
+}
+
+// Command returns `wherry compose` with the flags that select the project in any directory.
+func (c Config) Command() string {
+	words := []string{"wherry", "compose", "-p", c.Name}
+	if c.Named {
+		words = append(words, "-n", c.Namespace)
+	}
+	return translate.ShellLine(words...)
 }

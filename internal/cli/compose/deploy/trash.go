@@ -95,7 +95,7 @@ func (t *trash) discard(ctx context.Context, s *state, names []string) error {
 		if err := unlessGone(t.kube.CoreV1().PersistentVolumeClaims(t.scope.namespace).Delete(ctx, name, options)); err != nil {
 			return err
 		}
-		t.out.printf(" Volume %s  Removed; `wherry -n %s restore pvc/%[1]s` brings it back", name, t.scope.namespace)
+		t.out.printf(" Volume %s  Removed; `%s restore pvc/%[1]s` brings it back", name, t.scope.command)
 	}
 	s.record.Mounts = filter.Slice(s.record.Mounts, func(m mount) bool { return !slices.Contains(names, m.Claim) })
 	if err := t.store.save(ctx, s); err != nil {

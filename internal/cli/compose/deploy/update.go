@@ -259,11 +259,7 @@ func (p *updatePlan) withWayBack(err error) error {
 		return err
 	}
 	command := func(point string) string {
-		words := []string{"wherry", "compose", "-p", p.Name}
-		if p.Named {
-			words = append(words, "-n", p.Namespace)
-		}
-		return oneLine(translate.ShellLine(append(words, "restore", "--to", point)...))
+		return oneLine(p.scope.command + " restore --to " + translate.ShellLine(point))
 	}
 	u := p.record.Update
 	text := "To return to the images and data from before the update, run:\n  " + command(u.Point)
