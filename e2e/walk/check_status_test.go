@@ -255,7 +255,7 @@ var (
 		`^wherry( compose -p \S+)?( -n \S+)? (ps|logs|describe|events|get|status|top|history|volume list|backup list)\b`)
 	// needsPerson matches the remedies that cannot run as printed: those with words to replace, with an editor, or for another machine.
 	needsPerson = regexp.MustCompile(`\b[A-Z]{3,}\b|^wherry( -n \S+)? edit | up -d$|^ssh |^$`)
-	lacksSpace  = regexp.MustCompile(`\b(space|room|storage)\b|keeps deleted or replaced data`)
+	lacksSpace  = regexp.MustCompile(`\b(space|room|storage)\b|free for volumes|keeps deleted or replaced data`)
 )
 
 // follow acts on a problem, and reports whether the recovery can go on. obstacle is nil if the application is up.

@@ -175,7 +175,7 @@ func TestTimeLeft(t *testing.T) {
 }
 
 func TestHintsStayInCompose(t *testing.T) {
-	for named, command := range map[bool]string{false: "wherry compose -p a_b", true: "wherry compose -p a_b -n a-b"} {
+	for command, named := range map[string]bool{"wherry compose -p a_b": false, "wherry compose -p a_b -n a-b": true} {
 		r := &restoring{project: termsOf(deploy.Config{Name: "a_b", Namespace: "a-b", Named: named})}
 		if got, want := r.commandLine("a-b", nil), command+" restore"; got != want {
 			t.Errorf("got the command %q, want %q", got, want)

@@ -70,7 +70,7 @@ func TestUnreadableHoldStillHolds(t *testing.T) {
 	}
 }
 
-func TestPinTellsTheVersionsOfATagApart(t *testing.T) {
+func TestPinDistinguishesTheVersionsOfATag(t *testing.T) {
 	pinned := func(id string) []string {
 		pod := &corev1.Pod{}
 		pod.Annotations = map[string]string{projects.ImagesAnnotation: "pg:latest=" + id}
