@@ -39,8 +39,25 @@ matching() { grep -E -- "$1" || echo none; }
 # same A B compares two values that depend on the run.
 same() { [[ ${1:?} == "${2:?}" ]] && echo same || echo different; }
 
-# inside SERVICE SCRIPT runs a script in a container.
-inside() { compose exec -T "$1" sh -c "$2"; }
+# inside SERVICE SCRIPT runs a script in a container. The news of a journal's crash can arrive after its next start, and Compose then refuses
+# for a moment, without running the script.
+inside() {
+	local end=$((SECONDS + PATIENCE)) status
+	while :; do
+		compose exec -T "$1" sh -c "$2" 2>refusal && status=0 || status=$?
+		cat refusal >&2
+		if [[ ! -e shared/$1 ]] || ((SECONDS > end)) || ! has "service \"$1\" is not running" <refusal; then
+			return "$status"
+		fi
+		sleep 0.5
+	done
+}
+
+# shows PATTERN COMMAND… repeats a command until it succeeds with a line that matches, and prints the whole of that output.
+shows() {
+	await "$(printf '%q ' "${@:2}") >shown && has '$1' <shown"
+	cat shown
+}
 
 # reports COUNT waits for so many probes, and keeps their reports for saw and named.
 reports() {
@@ -92,4 +109,4 @@ kept() {
 }
 
 # signal SERVICE NAME sends a signal to the first process. The sender may die with its container.
-signal() { compose exec -T "$1" kill "-$2" 1 >&2 || true; }
+signal() { inside "$1" "kill -$2 1" >&2 || true; }

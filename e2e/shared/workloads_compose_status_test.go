@@ -31,6 +31,12 @@ services:
 			t.Errorf("%s says %q:\n%s", script, word, out)
 		}
 	}
+	// seeSoon checks the first output that has the last text. A second look could fall between two reports of the node.
+	seeSoon := func(script string, texts ...string) {
+		t.Helper()
+		c.Await("{ "+script+"; } >seen 2>&1; cat seen", texts[len(texts)-1])
+		see("cat seen", texts...)
+	}
 	const status = "wherry status -n mended || true"
 	const logs = "wherry compose -p mended logs my_site"
 	see("compose up -d; compose ps", "Service my_site  http://", "->8000/tcp, http://")
@@ -39,15 +45,19 @@ services:
 
 	see("START='exit 3' compose up -d")
 	c.Await("wherry status -n mended | grep -E 'restarts: ([3-9]|[0-9]{2})'", "exit code 3")
-	see(status, "CRITICAL service my_site of project mended: CrashLoop", logs)
-	see("! wherry why my_site; compose -n mended ls; "+logs, "exit code 3", "restarting(1)", "opening")
+	seeSoon(status, "CRITICAL service my_site of project mended: CrashLoop")
+	see("cat seen", "CrashLoop", logs)
+	seeSoon("! wherry why my_site", "exit code 3")
+	seeSoon("compose -n mended ls", "restarting(1)")
+	seeSoon(logs, "opening")
 
 	see("! CHECK=false compose up --wait", "is unhealthy")
-	c.Await(status, "| no answer")
-	see(status, "its health check fails", "The check prints:")
+	seeSoon(status, "its health check fails", "The check prints:", "| no answer")
 
 	see("compose up -d")
 	c.Await(status, "1 of 1 containers ready")
 	c.Await("wherry why my_site", "service my_site of project mended has no problem")
-	see("compose restart; compose stop; wherry why my_site; compose down", "wherry compose -p mended start my_site")
+	see("compose restart; compose stop")
+	seeSoon("wherry why my_site", "wherry compose -p mended start my_site")
+	see("compose down")
 }

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"time"
 
 	"golang.org/x/net/dns/dnsmessage"
 )
@@ -19,8 +20,9 @@ func lookup(ctx context.Context, name string) error {
 	for {
 		addresses, err := net.DefaultResolver.LookupHost(ctx, name)
 		failure, failed := errors.AsType[*net.DNSError](err)
-		if failed && failure.IsTimeout && ctx.Err() == nil {
-			continue // the limit in resolv.conf is too short for a busy machine
+		if failed && failure.Temporary() && ctx.Err() == nil {
+			time.Sleep(100 * time.Millisecond)
+			continue // the limits of resolv.conf and of a forwarding server are too short for a busy machine
 		}
 		if failed && failure.IsNotFound {
 			fmt.Println("not found")
