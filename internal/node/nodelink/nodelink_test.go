@@ -64,7 +64,7 @@ func TestUpdatesGoForward(t *testing.T) {
 		l, d := newLink()
 		l.Know(nil, tt.known)
 		for _, u := range tt.come {
-			l.updates.apply(u)
+			l.updates.apply(u, dependents{})
 		}
 		if got := strings.Join(d.lines, ","); got != tt.want {
 			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)

@@ -42,7 +42,8 @@ type session struct {
 	stream grpc.BidiStreamingClient[internalv1.SessionRequest, internalv1.SessionResponse]
 	send   sync.Mutex
 	// partial collects the messages of one delta.
-	partial *Update
+	partial    *Update
+	dependents dependents
 	// ignored records the unknown parts of a newer member's messages, so that each is logged once.
 	ignored map[string]bool
 	every   atomic.Int64 // heartbeat interval in milliseconds that the member asked for, or 0
@@ -227,7 +228,10 @@ func (se *session) delta(d *internalv1.Delta) error {
 	}
 	u := *se.partial
 	se.partial = nil
-	se.l.updates.apply(u)
+	if se.dependents == nil {
+		se.dependents = dependents{}
+	}
+	se.l.updates.apply(u, se.dependents)
 	return nil
 }
 

@@ -71,6 +71,7 @@ type sequencer struct {
 	revision uint64     // newest state applied, or known from before the start
 	held     bool       // there is a state to which differences apply
 	synced   bool       // a full set was applied
+	applied  dependents
 }
 
 // resumeAt sets the revision of the assignment that the node has stored, or 0. It is called before any session starts.
@@ -90,9 +91,14 @@ func (s *sequencer) progress() (revision uint64, synced bool) {
 
 // apply passes an update on if it is newer than the applied state. Each member sends its differences
 // without gaps, so a difference that ends after the applied revision starts at or before that revision.
-func (s *sequencer) apply(u Update) {
+// session has the dependents that the update's member has sent so far.
+func (s *sequencer) apply(u Update, session dependents) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.applied == nil {
+		s.applied = dependents{}
+	}
+	session.update(u, s.applied)
 	// The first full set counts even at the known revision: it tells the node that its checkpoint is current.
 	firstFull := u.Full && !s.synced
 	switch {
@@ -106,5 +112,5 @@ func (s *sequencer) apply(u Update) {
 	s.revision = u.Revision
 	s.held = true
 	s.synced = s.synced || u.Full
-	s.handler.Apply(u)
+	s.handler.Apply(s.applied.complete(u, session))
 }
