@@ -24,15 +24,6 @@ func (h HostID) is(n *corev1.Node) bool {
 	return h.BootID != "" && h == HostID{n.Name, n.Status.NodeInfo.BootID}
 }
 
-func address(n *corev1.Node) string {
-	for _, a := range n.Status.Addresses {
-		if a.Type == corev1.NodeInternalIP {
-			return a.Address
-		}
-	}
-	return ""
-}
-
 func takesPods(n *corev1.Node) bool {
 	repels := slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule })
 	return placement.NodeReady(n) && !n.Spec.Unschedulable && !repels
