@@ -212,7 +212,8 @@ func TestMirrors(t *testing.T) {
 		t.Errorf("the mirror got the logins %q", got)
 	}
 	_, err := b.Pull(t.Context(), b.host+"/none:1", theirs)
-	failsWith(t, err, apierr.ErrUnavailable, "mirror 127.0.0.1:1: no answer", "mirror "+mirror.host, b.host+" refused the manifest none:1")
+	failsWith(t, err, apierr.ErrUnavailable, "mirror 127.0.0.1:1: no answer", "mirror "+mirror.host,
+		b.host+" does not have the manifest none:1")
 
 	b.cfg.Registries = map[string]Registry{b.host: {}} // the node's own entry wins
 	_, err = b.Pull(t.Context(), b.host+"/none:1", theirs)
