@@ -95,7 +95,9 @@ func (w *Worker) RunJob(ctx context.Context, j job.Job, files http.Handler) []jo
 		v.result.HasData = w.Local.Has(claims.Handle(v.Object))
 	}
 	for _, v := range directories(list) {
-		if hasFiles := v.result.HasData || v.result.Used > 0; hasFiles && v.result.Error == "" && v.Directory.Former == "" {
+		hasFiles := v.result.HasData || v.result.Used > 0
+		inRepository := v.result.Error == "" && v.Directory.Former == "" // former data come from the node, so they prove no backup
+		if hasFiles && inRepository {
 			if err := w.Directories.NoteSaved(v.Directory.Namespace, v.Directory.Path); err != nil {
 				w.Log.Warn("note the backup of a directory failed", "path", v.Directory.Path, "err", err)
 			}
