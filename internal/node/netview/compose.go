@@ -31,6 +31,10 @@ type Container struct {
 	Name, Hostname string
 }
 
+// primary returns the address to which the container's names resolve, as they do from other nodes. Most images listen only on
+// 0.0.0.0, so with dual stack a client that tries the IPv6 address would be refused.
+func (c Container) primary() []netip.Addr { return c.Addresses[:min(len(c.Addresses), 1)] }
+
 // ComposeNetworks returns the networks of each container, by the UID of its pod. A project's own networks come before the shared ones.
 //
 // The node's own containers resolve from the moment in which they are attached, as in Docker. Only those on other nodes wait for their
@@ -51,7 +55,7 @@ func (v *View) ComposeNetworks(containers []Container) map[string][]*dns.Network
 			// The other containers of a service may have the same host name, which is then among the service's names.
 			for _, name := range []string{strings.ToLower(c.Name), strings.ToLower(c.Hostname)} {
 				if len(n.Addresses[name]) == 0 {
-					n.Addresses[name] = c.Addresses
+					n.Addresses[name] = c.primary()
 				}
 			}
 		}
@@ -64,7 +68,7 @@ func (v *View) serviceNames(containers []Container) map[networkKey]*dns.Network 
 	local := map[Name][]netip.Addr{}
 	for _, c := range containers {
 		service := Name{c.Pod.Namespace, c.Pod.Labels[projects.ServiceLabel]}
-		local[service] = append(local[service], c.Addresses...)
+		local[service] = append(local[service], c.primary()...)
 	}
 	networks := map[networkKey]*dns.Network{}
 	for name, s := range v.services.byName {

@@ -43,7 +43,7 @@ func TestComposeNamesStayInTheirNetworks(t *testing.T) {
 		}
 		meta.Annotations = map[string]string{projects.NamesAnnotation: "[" + strings.Join(memberships, ",") + "]"}
 		v.Put(&corev1.Service{ObjectMeta: meta})
-		own := []netip.Addr{netip.AddrFrom4([4]byte{10, 244, 0, byte(i + 1)})}
+		own := []netip.Addr{netip.AddrFrom4([4]byte{10, 244, 0, byte(i + 1)}), netip.AddrFrom16([16]byte{0xfd, byte(i)})}
 		containers = append(containers, Container{Pod: &corev1.Pod{ObjectMeta: meta}, Addresses: own, Name: tt.name, Hostname: tt.name})
 	}
 	networks := v.ComposeNetworks(containers)
@@ -51,6 +51,11 @@ func TestComposeNamesStayInTheirNetworks(t *testing.T) {
 		var names []string
 		for _, n := range networks[tt.name] {
 			names = slices.AppendSeq(names, maps.Keys(n.Addresses))
+			for name, all := range n.Addresses {
+				if len(all) != 1 || !all[0].Is4() {
+					t.Errorf("%s resolves %s to %v, want only the IPv4 address", tt.name, name, all)
+				}
+			}
 		}
 		slices.Sort(names)
 		if got := strings.Join(slices.Compact(names), " "); got != tt.resolves {
