@@ -84,7 +84,7 @@ func (n *Node) applyLocked(u nodelink.Update) {
 		if key.Resource == "namespaces" {
 			n.endedLogs.NamespacesChanged()
 		}
-		if key.Resource == "namespaces" || key.Resource == "services" {
+		if mayEndInstances(key, obj) {
 			n.instances.OwnersChanged()
 		}
 		if key.Resource == assignment.TrustBundles {

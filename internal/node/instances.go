@@ -1,8 +1,13 @@
 package node
 
 import (
-	corev1 "k8s.io/api/core/v1"
+	"slices"
 
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/node/instances"
@@ -43,11 +48,47 @@ func (r *assignmentCache) services() map[instances.Owner]bool {
 	return all
 }
 
+// hasMoved implements instances.Config.Moved.
+func (r *assignmentCache) hasMoved(namespace, service string) bool {
+	runsElsewhere := func(e discoveryv1.Endpoint) bool {
+		return ptr.Deref(e.NodeName, r.node) != r.node && !ptr.Deref(e.Conditions.Terminating, false)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	moved := false
+	for key, obj := range r.objects {
+		if key.Namespace != namespace {
+			continue
+		}
+		switch o := obj.(type) {
+		case *corev1.Pod: // a replica that starts here is no endpoint yet
+			if o.Labels[projects.ServiceLabel] == service && isActive(o) {
+				return false
+			}
+		case *discoveryv1.EndpointSlice:
+			if o.Labels[discoveryv1.LabelServiceName] == service && slices.ContainsFunc(o.Endpoints, runsElsewhere) {
+				moved = true
+			}
+		}
+	}
+	return moved
+}
+
+// mayEndInstances reports whether a change can mean that a Compose service is gone or has moved. obj is nil after a deletion.
+func mayEndInstances(key api.Key, obj api.Object) bool {
+	if slice, ok := obj.(*discoveryv1.EndpointSlice); ok {
+		return slice.Labels[projects.ServiceLabel] != ""
+	}
+	return key.Resource == "namespaces" || key.Resource == "services"
+}
+
 // active implements instances.Config.Active.
 func (s *podSet) active() map[string]bool {
 	uids := map[string]bool{}
 	for _, pod := range s.list() {
-		uids[string(pod.UID)] = pod.DeletionTimestamp == nil && !podstate.Done(pod)
+		uids[string(pod.UID)] = isActive(pod)
 	}
 	return uids
 }
+
+func isActive(pod *corev1.Pod) bool { return pod.DeletionTimestamp == nil && !podstate.Done(pod) }

@@ -36,6 +36,7 @@ func New(cfg Config, parts Parts) *Node {
 		LogDir:  cfg.LogDir,
 		OwnerOf: n.cache.serviceOf,
 		Owners:  n.services,
+		Moved:   n.cache.hasMoved,
 		Active:  func() map[string]bool { return n.pods.active() },
 		Log:     n.log,
 	})

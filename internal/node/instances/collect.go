@@ -14,7 +14,7 @@ import (
 // retryAfter is the delay after a failed collection.
 const retryAfter = time.Minute
 
-// Run removes the instances whose service is gone, and the files of replaced containers, until ctx ends.
+// Run removes the instances whose service is gone or has moved, and the files of replaced containers, until ctx ends.
 func (s *Store) Run(ctx context.Context) {
 	var retry <-chan time.Time
 	for wake.Wait(ctx, s.due, retry) {
@@ -25,7 +25,7 @@ func (s *Store) Run(ctx context.Context) {
 	}
 }
 
-// OwnersChanged makes Run look for deleted Services. It never blocks.
+// OwnersChanged makes Run look for deleted and moved services. It never blocks.
 func (s *Store) OwnersChanged() { s.due.Send() }
 
 func (s *Store) collect() (failed error) {
@@ -35,9 +35,11 @@ func (s *Store) collect() (failed error) {
 		return nil
 	}
 	owners, known := s.cfg.Owners()
-	for k := range all {
+	for k, r := range all {
+		// If the service came back, its files here would be older than its volumes.
+		moved := r.Movable && r.Holder == "" && s.cfg.Moved(r.Namespace, k.Service)
 		// While the node does not know the Services, a missing Service does not prove a deletion.
-		ended := known && !owners[k.Owner]
+		ended := known && (!owners[k.Owner] || moved)
 		garbage, err := s.disown(k, ended)
 		for _, dir := range garbage {
 			err = errors.Join(err, os.RemoveAll(dir))

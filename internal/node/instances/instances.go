@@ -2,7 +2,7 @@
 // writable layers and logs. Docker keeps these until a container is removed, whereas every start of a service makes a new pod.
 //
 // An instance is one replica of a service on this node. It belongs to the UID of the namespace and to the service's Service, and ends
-// with either. One pod at a time holds it. A pod from another template inherits only the addresses.
+// with either, or when the service moves away. One pod at a time holds it. A pod from another template inherits only the addresses.
 //
 //	DIR/NAMESPACE-UID_SERVICE_NUMBER/instance.json
 //	DIR/NAMESPACE-UID_SERVICE_NUMBER/ID/CONTAINER/            the writable layer
@@ -62,6 +62,8 @@ type Config struct {
 	OwnerOf func(pod *corev1.Pod) (Owner, bool)
 	// Owners returns all Services, or false while the node does not know them.
 	Owners func() (all map[Owner]bool, known bool)
+	// Moved reports whether a service runs on other nodes only.
+	Moved func(namespace, service string) bool
 	// Active returns the UIDs of the node's pods that have neither ended nor been deleted.
 	Active func() map[string]bool
 	Log    *slog.Logger
@@ -135,6 +137,7 @@ func (s *Store) Acquire(pod *corev1.Pod) error {
 		s.due.Send()
 	}
 	r.Namespace = pod.Namespace
+	r.Movable = pod.Spec.NodeSelector[corev1.LabelHostname] == ""
 	r.Holder = string(pod.UID)
 	return s.save(chosen, r)
 }

@@ -23,7 +23,7 @@ type bed struct {
 	t            *testing.T
 	namespaceUID string
 	owners       map[Owner]bool
-	known        bool
+	known, moved bool
 	active       map[string]bool
 }
 
@@ -34,6 +34,7 @@ func newBed(t *testing.T) *bed {
 		LogDir:  t.TempDir(),
 		OwnerOf: func(*corev1.Pod) (Owner, bool) { return Owner{b.namespaceUID, "web"}, true },
 		Owners:  func() (map[Owner]bool, bool) { return b.owners, b.known },
+		Moved:   func(string, string) bool { return b.moved },
 		Active:  func() map[string]bool { return b.active },
 		Log:     slog.New(slog.DiscardHandler),
 	})
@@ -102,6 +103,17 @@ func TestSuccessorInherits(t *testing.T) {
 			next.Spec.Containers = []corev1.Container{{Image: "other"}}
 		}},
 		{name: "evicted from a full disk", discard: true, address: true},
+		{name: "moved away and back", between: func(b *bed, _, _ *corev1.Pod) { b.moved = true }},
+		{name: "moved according to the checkpoint", files: true, address: true, between: func(b *bed, _, _ *corev1.Pod) {
+			b.known = false
+			b.moved = true
+		}},
+		{name: "tied to the node, with a stray endpoint", files: true, address: true, between: func(b *bed, first, _ *corev1.Pod) {
+			first.Spec.NodeSelector = map[string]string{corev1.LabelHostname: "n1"}
+			b.run(first)
+			b.must(b.Release(first, false))
+			b.moved = true
+		}},
 		{name: "down", between: func(b *bed, _, _ *corev1.Pod) { clear(b.owners) }},
 		{name: "a new namespace of the same name", between: func(b *bed, _, _ *corev1.Pod) {
 			b.namespaceUID = "new"

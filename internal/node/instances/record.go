@@ -42,6 +42,8 @@ type record struct {
 	Namespace string `json:"namespace"`
 	// Template is the result of templateOf for the pods that inherit the files.
 	Template string `json:"template"`
+	// Movable means that the service is not tied to this node.
+	Movable bool `json:"movable,omitempty"`
 	// Holder is the UID of a pod, or empty.
 	Holder string `json:"holder,omitempty"`
 

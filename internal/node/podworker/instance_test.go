@@ -31,6 +31,7 @@ func TestSuccessorContinuesTheContainer(t *testing.T) {
 						return instances.Owner{NamespaceUID: "n", Service: "a"}, true
 					},
 					Owners: func() (map[instances.Owner]bool, bool) { return nil, false },
+					Moved:  func(string, string) bool { return false },
 					Active: func() map[string]bool { return nil },
 				})
 				b.node.Instances = store
