@@ -179,7 +179,7 @@ func (s *Server) Run(ctx context.Context) error {
 func transports(udp net.PacketConn, tcp net.Listener, handler func(tcp bool) dns.HandlerFunc) []*dns.Server {
 	return []*dns.Server{
 		{PacketConn: udp, Handler: handler(false), UDPSize: maxUDP},
-		{Listener: tcp, Handler: handler(true), IdleTimeout: func() time.Duration { return 10 * time.Second }},
+		{Listener: timedListener{tcp}, Handler: handler(true), IdleTimeout: func() time.Duration { return 10 * time.Second }},
 	}
 }
 
