@@ -23,6 +23,15 @@ func networkOf(namespace, label string) networkKey {
 	return networkKey{namespace, label}
 }
 
+func holdsProject(n *corev1.Namespace) bool { return n != nil && projects.HoldsProject(n) }
+
+// mayJoin reports whether the pods and Services of a namespace count in a network. Any user can label a pod, so an administrator must
+// have made the namespace a project's. A shared network demands the namespace's label, as its NetworkPolicies do.
+func mayJoin(n *corev1.Namespace, label string) bool {
+	shared := strings.HasPrefix(label, projects.SharedLabelPrefix)
+	return holdsProject(n) && (!shared || n.Labels[projects.ProjectLabel] != "")
+}
+
 // Container is an attached pod of a Compose project.
 type Container struct {
 	Pod       *corev1.Pod
@@ -38,14 +47,14 @@ func (c Container) primary() []netip.Addr { return c.Addresses[:min(len(c.Addres
 // ComposeNetworks returns the networks of each container, by the UID of its pod. A project's own networks come before the shared ones.
 //
 // The node's own containers resolve from the moment in which they are attached, as in Docker. Only those on other nodes wait for their
-// endpoints. Any user can label a pod, so only the namespaces count that an administrator has made projects.
+// endpoints.
 func (v *View) ComposeNetworks(containers []Container) map[string][]*dns.Network {
 	networks := v.serviceNames(containers)
 	out := map[string][]*dns.Network{}
 	for _, c := range containers {
 		for _, label := range slices.Sorted(maps.Keys(c.Pod.Labels)) { // projects.NetworkLabelPrefix sorts first
 			n := networks[networkOf(c.Pod.Namespace, label)]
-			if n == nil || !v.projects[c.Pod.Namespace] {
+			if n == nil || !mayJoin(v.namespaces[c.Pod.Namespace], label) {
 				continue
 			}
 			out[string(c.Pod.UID)] = append(out[string(c.Pod.UID)], n)
@@ -72,11 +81,15 @@ func (v *View) serviceNames(containers []Container) map[networkKey]*dns.Network 
 	}
 	networks := map[networkKey]*dns.Network{}
 	for name, s := range v.services.byName {
-		if !v.projects[s.Namespace] {
+		namespace := v.namespaces[s.Namespace]
+		if !holdsProject(namespace) {
 			continue
 		}
 		all := slices.Concat(local[name], v.remoteEndpoints(s))
 		for _, m := range projects.MembershipsOf(s) {
+			if !mayJoin(namespace, m.Label) {
+				continue
+			}
 			key := networkOf(s.Namespace, m.Label)
 			n := networks[key]
 			if n == nil {

@@ -21,6 +21,7 @@ func TestComposeNamesStayInTheirNetworks(t *testing.T) {
 	for _, name := range []string{"shop", "blog"} {
 		v.Put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{projects.ProjectLabel: name}}})
 	}
+	v.Put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "apps", Annotations: map[string]string{projects.ProjectLabel: "a"}}})
 	tests := []struct {
 		namespace, name string
 		networks        []string
@@ -30,6 +31,7 @@ func TestComposeNamesStayInTheirNetworks(t *testing.T) {
 		{"shop", "app", []string{front, back}, "app db web"},
 		{"shop", "db", []string{back}, "app db"},
 		{"blog", "wiki", []string{back, proxy}, "web wiki"},
+		{"apps", "guest", []string{back, proxy}, "guest"},
 		{"tenant", "intruder", []string{back, proxy}, ""},
 	}
 	var containers []Container

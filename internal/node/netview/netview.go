@@ -14,7 +14,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/settings"
 )
 
@@ -31,8 +30,8 @@ type View struct {
 	slices   sliceSet
 	pods     podSet
 	policies map[Name]*networkingv1.NetworkPolicy
-	// projects has the namespaces of Compose projects.
-	projects map[string]bool
+	// namespaces says which pods may join Compose networks.
+	namespaces map[string]*corev1.Namespace
 	// ranges has the ranges of each ServiceCIDR.
 	ranges   map[string][]netip.Prefix
 	settings settings.Settings
@@ -55,7 +54,7 @@ func (v *View) Reset() {
 	v.services = newServiceSet()
 	v.slices.reset()
 	v.pods = podSet{}
-	v.projects = map[string]bool{}
+	v.namespaces = map[string]*corev1.Namespace{}
 	v.policies = map[Name]*networkingv1.NetworkPolicy{}
 	v.ranges = map[string][]netip.Prefix{}
 	v.settings = settings.Default()
@@ -98,7 +97,7 @@ func (v *View) Put(obj api.Object) Change {
 		return Change{Network: changed, Proxy: changed}
 	case *corev1.Namespace:
 		v.dns.putNamespace(o.Name)
-		v.projects[o.Name] = projects.HoldsProject(o)
+		v.namespaces[o.Name] = o
 		return Change{Records: true}
 	case *corev1.Pod:
 		return Change{Proxy: v.pods.put(o), Policies: len(v.policies) > 0}
@@ -130,7 +129,7 @@ func (v *View) Delete(key api.Key) Change {
 		return Change{Network: true, Proxy: true}
 	case "namespaces":
 		v.dns.deleteNamespace(key.Name)
-		delete(v.projects, key.Name)
+		delete(v.namespaces, key.Name)
 		return Change{Records: true}
 	case "pods":
 		return Change{Proxy: v.pods.delete(key.Namespace, key.Name), Policies: len(v.policies) > 0}
