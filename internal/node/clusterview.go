@@ -74,6 +74,12 @@ func (c clusterView) IsLost(namespace, dir string) bool {
 	return c.directories != nil && c.directories.IsLost(namespace, dir)
 }
 
+// HoldsProject implements podworker.Cluster.
+func (c clusterView) HoldsProject(name string) bool {
+	namespace, known := get[*corev1.Namespace](c.cache, "", name)
+	return known && projects.HoldsProject(namespace)
+}
+
 // Self implements podworker.Cluster.
 func (c clusterView) Self() *corev1.Node {
 	return c.cache.self()

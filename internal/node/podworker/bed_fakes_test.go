@@ -200,6 +200,8 @@ func (f *fakeCluster) Hosts(p *corev1.Pod, a []netip.Addr) string {
 }
 func (f *fakeCluster) Fenced(string) []string { return nil }
 
+func (f *fakeCluster) HoldsProject(namespace string) bool { return namespace != "tenant" }
+
 func (f *fakeCluster) IsLost(_, _ string) bool { return false }
 
 func (f *fakeCluster) Self() *corev1.Node {

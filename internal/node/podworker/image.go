@@ -79,7 +79,7 @@ func (l *puller) findImage(ctx context.Context, p *podRecord, c *container) {
 		return
 	}
 	if !available {
-		reportLostImage(p, c)
+		l.reportUnavailable(p, c)
 		return
 	}
 	if spec.ImagePullPolicy != corev1.PullAlways && present && l.images.Permits(img, auths...) {

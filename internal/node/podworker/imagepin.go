@@ -10,14 +10,19 @@ import (
 )
 
 // reference returns how to find the image that a name stands for in a pod. A Compose service keeps its image when the tag moves, or it
-// would start another version on its data. available is false if the node lacks that image, and no registry has it.
+// would start another version on its data. available is false if the node lacks that image, and no registry has it,
+// or if the pod may have no pins.
 func (l *puller) reference(pod *corev1.Pod, name string) (ref string, available bool) {
 	pin, pinned := projects.PinsOf(pod.Annotations)[name]
 	if !pinned || strings.Contains(name, "@") {
 		return name, true
 	}
+	// Admission policies see only the tag. By a pin, any tenant could run another image of the repository under an allowed tag.
+	if !l.cluster.HoldsProject(pod.Namespace) {
+		return name, false
+	}
 	img, present := l.images.Lookup(pin.ID)
-	// Any pod can have a pin, so it must not lead past the policies that check the names of a pod's images.
+	// In a project too, a pin must not lead to another repository.
 	isOwn := present && img.ID == pin.ID && img.HasHad(name)
 	switch {
 	case isOwn && (img.Imported || pin.Digest == ""):
@@ -29,9 +34,13 @@ func (l *puller) reference(pod *corev1.Pod, name string) (ref string, available 
 	}
 }
 
-func reportLostImage(p *podRecord, c *container) {
+func (l *puller) reportUnavailable(p *podRecord, c *container) {
 	message := fmt.Sprintf("this machine no longer has the version of the image %s with which the service was created: "+
 		"load it with `wherry image import`, or run `wherry compose up` for the present version", p.spec(c.name).Image)
+	if !l.cluster.HoldsProject(p.pod.Namespace) {
+		message = fmt.Sprintf("the annotation %s works only in a Compose project: remove it, or give the namespace the annotation %s",
+			projects.ImagesAnnotation, projects.ProjectLabel)
+	}
 	c.pullFail = worse(c.pullFail, errImagePull, message, firstBackOff, lastBackOff)
 	p.event(corev1.EventTypeWarning, "Failed", message)
 }

@@ -22,7 +22,7 @@ func (s imagesByID) Lookup(ref string) (images.Image, bool) {
 }
 
 func TestPinnedImageOutlastsItsTag(t *testing.T) {
-	l := &puller{images: imagesByID{all: map[string]images.Image{
+	l := &puller{cluster: &fakeCluster{}, images: imagesByID{all: map[string]images.Image{
 		"built":   {ID: "built", FormerTags: []string{"docker.io/library/app:latest"}},
 		"alias":   {ID: "built", FormerTags: []string{"docker.io/library/app:latest"}},
 		"foreign": {ID: "foreign", RepoTags: []string{"evil.test/app:latest"}, Imported: true},
@@ -53,6 +53,19 @@ func TestServiceDoesNotStartAnotherVersion(t *testing.T) {
 		b.run(p)
 		b.runs("without its image", p, "")
 		if !b.had("no longer has the version of the image app") {
+			t.Errorf("events %v", b.events)
+		}
+	})
+}
+
+func TestTenantCannotPinAnotherImageToATag(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		p := pullingPod("web", corev1.PullIfNotPresent)
+		p.Namespace = "tenant"
+		p.Annotations = map[string]string{projects.ImagesAnnotation: "app=sha256:1@sha256:2"}
+		b.run(p)
+		b.runs("outside a project", p, "")
+		if !b.had("works only in a Compose project") {
 			t.Errorf("events %v", b.events)
 		}
 	})

@@ -146,6 +146,8 @@ type Cluster interface {
 	Fenced(namespace string) []string
 	// IsLost reports whether a directory of the node is missing, although the backups of a namespace have its files.
 	IsLost(namespace, dir string) bool
+	// HoldsProject reports whether an administrator has made a namespace a Compose project's.
+	HoldsProject(namespace string) bool
 	// Self returns the node's own object; nil if it is not known yet.
 	Self() *corev1.Node
 	// ServiceReady reports whether a Service has a ready endpoint.
