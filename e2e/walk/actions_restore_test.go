@@ -111,7 +111,7 @@ func updateWithBackup(u *call) {
 func restoreVersion(u *call) {
 	if id, version := firstBackup(u.cluster, u.app); id != "" {
 		u.restore("--to", id)
-		u.change(func(i *intent) { i.restoredVersion = version })
+		u.change(func(i *intent) { i.restoredVersions = map[*writer]int{u.app.writers[0]: version} })
 	}
 }
 

@@ -65,8 +65,13 @@ var actions = []action{
 	{name: "undo", run: undo, applies: rollsBack, needs: "update", ready: hasUpdateSnapshots},
 	{name: "compose-undo", run: func(u *call) { u.undoComposeUpdate(false) }, applies: isProject},
 	{name: "compose-undo-failed", run: func(u *call) { u.undoComposeUpdate(true) }, applies: isProject},
+	{name: "compose-follow", run: followTag, applies: isProject},
+	{name: "compose-run", run: composeRun, applies: isProject, harmless: true},
+	{name: "compose-exec", run: composeExec, applies: isProject, harmless: true},
+	{name: "compose-cp", run: composeCopy, applies: isProject, harmless: true},
+	{name: "compose-https", run: composeHTTPS, applies: isProject},
 	{name: "restart", run: restart},
-	{name: "compose-down", run: composeDown, applies: func(_ *cluster, a *app) bool { return a.isCompose() }, harmless: true},
+	{name: "compose-down", run: composeDown, applies: isProject, harmless: true},
 
 	{name: "backup-all", run: backUpAll, onCluster: true},
 	{name: "drain", run: drain, onCluster: true},
@@ -344,27 +349,10 @@ func undo(u *call) {
 
 func restart(u *call) {
 	if u.app.isCompose() {
-		u.disturb()
-		before := u.addresses()
-		if !u.compose("restart").ok() || !u.isIdeal() {
-			return
-		}
-		if after := u.addresses(); before != "" && after != "" && after != before {
-			u.fail(checkData, "`compose restart` has changed the services' addresses from %s to %s", before, after)
-		}
+		restartProject(u)
 		return
 	}
 	u.wherry("rollout restart %s", u.app.workload)
-}
-
-// addresses returns the addresses of a Compose project's services, or "" unless each service has one.
-func (u *call) addresses() string {
-	line := "wherry -n " + u.app.name + " get pods --field-selector status.phase=Running -o jsonpath={..podIP}"
-	r := u.cluster.execute(u.cluster.t.Context(), commandLimit, testbed.Client, line)
-	if len(strings.Fields(r.stdout)) != len(u.app.writers) {
-		return ""
-	}
-	return r.stdout
 }
 
 func composeDown(u *call) {
@@ -410,10 +398,26 @@ func (u *call) edit(broken bool) int {
 	if broken {
 		version += "-broken"
 	}
-	line := fmt.Sprintf("sed -i -E 's/version-[0-9]+(-broken)?/%s/; s|image: .*|image: %s|' %s", version, imageOf(a.version), a.file)
+	u.sedLocked("/auto-update/d; " + setVersion(version, imageOf(a.version)))
+	return a.version
+}
+
+// setVersion returns the commands of sed that give containers a version and an image.
+func setVersion(version, image string) string {
+	return fmt.Sprintf("s/version-[0-9]+(-broken)?/%s/; s|image: .*|image: %s|", version, image)
+}
+
+// sed changes the application's file.
+func (u *call) sed(commands string) {
+	u.app.mu.Lock()
+	defer u.app.mu.Unlock()
+	u.sedLocked(commands)
+}
+
+func (u *call) sedLocked(commands string) {
+	line := fmt.Sprintf("sed -i -E '%s' %s", commands, u.app.file)
 	u.note("%s", line)
 	u.must(u.cluster.execute(u.cluster.t.Context(), commandLimit, testbed.Client, line)) // no fault kills the editor
-	return a.version
 }
 
 // apply applies the application's file, after it has corrected a broken version. composeFlags are for `compose up`.
@@ -432,7 +436,11 @@ func (u *call) apply(composeFlags string) result {
 
 func applyCommand(a *app) string {
 	if a.isCompose() {
-		return "wherry compose -f " + a.file + " up -d --size 16Mi"
+		return upCommand(a.file)
 	}
 	return "wherry -n " + a.name + " apply -f " + a.file
 }
+
+func upCommand(file string) string { return "wherry compose -f " + file + " up -d --size 16Mi" }
+
+func isComposeUp(line string) bool { return strings.Contains(line, " up -d") }

@@ -152,6 +152,8 @@ type workload struct {
 	replicas int
 	version  int
 	broken   bool
+	// hasDigest means that an automatic update has chosen the image.
+	hasDigest bool
 	// node is the node that the template selects, if any.
 	node string
 	// stale means that the controller has not seen the last change yet.
@@ -163,11 +165,12 @@ func (v *view) addWorkload(m metav1.ObjectMeta, replicas *int32, template corev1
 	version, _ := strconv.Atoi(number) // the walk has written the argument
 	v.terminating = v.terminating || m.DeletionTimestamp != nil
 	v.workloads = append(v.workloads, workload{
-		replicas: int(ptr.Deref(replicas, 1)),
-		version:  version,
-		broken:   broken,
-		node:     template.NodeSelector[corev1.LabelHostname],
-		stale:    observed != m.Generation,
+		replicas:  int(ptr.Deref(replicas, 1)),
+		version:   version,
+		broken:    broken,
+		hasDigest: strings.Contains(template.Containers[0].Image, "@"),
+		node:      template.NodeSelector[corev1.LabelHostname],
+		stale:     observed != m.Generation,
 	})
 }
 
@@ -189,10 +192,14 @@ func (a *app) look(ctx context.Context, kube kubernetes.Interface) (*view, error
 	v := &view{
 		terminating: len(namespaces.Items) > 0 && namespaces.Items[0].DeletionTimestamp != nil,
 		fenced:      len(namespaces.Items) > 0 && namespaces.Items[0].Annotations[hostdirs.FenceAnnotation] != "",
-		ingresses:   len(ingresses.Items),
 		services:    len(services.Items),
 		pods:        pods.Items,
 		claims:      claimList.Items,
+	}
+	for _, i := range ingresses.Items {
+		if !strings.HasSuffix(i.Spec.Rules[0].Host, homeDomain) { // the writers do not use these names
+			v.ingresses++
+		}
 	}
 	for _, d := range deployments.Items {
 		v.addWorkload(d.ObjectMeta, d.Spec.Replicas, d.Spec.Template.Spec, d.Status.ObservedGeneration)

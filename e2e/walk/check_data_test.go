@@ -189,11 +189,11 @@ func (s *step) checkCopies() {
 
 // checkRestoredVersion checks that the template has returned together with the data.
 func (s *step) checkRestoredVersion(w *writer, e events) {
-	if s.restoredVersion == 0 || len(e.jumps) == 0 || len(s.otherVersion) > 0 {
+	if s.restoredVersions[w] == 0 || len(e.jumps) == 0 || len(s.otherVersion) > 0 {
 		return
 	}
-	if last, _, _ := w.state(); last.Version != s.restoredVersion {
-		s.fail(checkData, "without a warning, version %d runs after the restore of version %d", last.Version, s.restoredVersion)
+	if last, _, _ := w.state(); last.Version != s.restoredVersions[w] {
+		s.fail(checkData, "without a warning, version %d runs after the restore of version %d", last.Version, s.restoredVersions[w])
 	}
 }
 

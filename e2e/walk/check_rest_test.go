@@ -91,7 +91,7 @@ func (c *cluster) findLeftovers() error {
 	}
 	err3 := c.getJSON(ctx, "/apis/snapshot.storage.k8s.io/v1/volumesnapshotcontents", &contents)
 	loops, err4 := exec.CommandContext(ctx, "losetup", "--noheadings", "--output=BACK-MAJ:MIN,NAME,BACK-FILE").Output()
-	if err := errors.Join(err1, err2, err3, err4); err != nil {
+	if err := errors.Join(err1, err2, err3, err4, c.findLeftoverContainers()); err != nil {
 		return err
 	}
 	needed := neededByPods(pods.Items, claimList.Items)
@@ -106,6 +106,34 @@ func (c *cluster) findLeftovers() error {
 		for _, name := range slices.Sorted(maps.Keys(present)) {
 			if !needed[node+"/"+name] {
 				return fmt.Errorf("node %s still has %s", node, present[name])
+			}
+		}
+	}
+	return nil
+}
+
+// findLeftoverContainers returns an error if a node retains the files and the address of a Compose service whose Service is gone.
+func (c *cluster) findLeftoverContainers() error {
+	ctx := c.t.Context()
+	namespaces, err1 := c.kube.CoreV1().Namespaces().List(ctx, metav1.ListOptions{})
+	services, err2 := c.kube.CoreV1().Services("").List(ctx, metav1.ListOptions{})
+	if err := errors.Join(err1, err2); err != nil {
+		return err
+	}
+	uids := map[string]string{}
+	for _, n := range namespaces.Items {
+		uids[n.Name] = string(n.UID)
+	}
+	for _, node := range c.nodeNames() {
+		root, err := c.root(ctx, node)
+		if err != nil {
+			return err
+		}
+		entries, _ := os.ReadDir(path.Join(root, "/var/lib/wherry/noded/instances")) // it may not exist yet
+		for _, e := range entries {
+			owns := func(s corev1.Service) bool { return strings.HasPrefix(e.Name(), uids[s.Namespace]+"_"+s.Name+"_") }
+			if !slices.ContainsFunc(services.Items, owns) {
+				return fmt.Errorf("node %s still has the container %s", node, e.Name())
 			}
 		}
 	}

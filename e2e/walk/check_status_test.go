@@ -89,12 +89,26 @@ func (u *call) recover() bool {
 		if obstacle != nil && time.Since(r.began) < hesitation {
 			continue // most applications return by themselves, and status takes processor time
 		}
-		if done, up := r.examine(obstacle); done {
+		switch done, up := r.examine(obstacle); {
+		case done && up && len(r.sequels) > 0:
+			r.runSequels()
+		case done:
 			return up
 		}
 	}
 	u.fail(checkRemedies, "the application does not come to rest: %v", obstacle)
 	return false
+}
+
+// runSequels ends the step's actions. The application then has to be up once more.
+func (r *recovery) runSequels() {
+	for _, sequel := range r.sequels {
+		sequel(r)
+	}
+	r.sequels = nil
+	r.began = time.Now()
+	r.explained = r.began
+	r.settled = time.Time{}
 }
 
 // obstacle returns why the application is not up yet, or nil.
@@ -255,7 +269,9 @@ var (
 		`^wherry( compose -p \S+)?( -n \S+)? (ps|logs|describe|events|get|status|top|history|volume list|backup list)\b`)
 	// needsPerson matches the remedies that cannot run as printed: those with words to replace, with an editor, or for another machine.
 	needsPerson = regexp.MustCompile(`\b[A-Z]{3,}\b|^wherry( -n \S+)? edit | up -d$|^ssh |^$`)
-	lacksSpace  = regexp.MustCompile(`\b(space|room|storage)\b|free for volumes|keeps deleted or replaced data`)
+	// pointID matches the ID of a restore point, which may look like a word to replace.
+	pointID    = regexp.MustCompile(`--to [A-Z0-9]{8}\b`)
+	lacksSpace = regexp.MustCompile(`\b(space|room|storage)\b|free for volumes|keeps deleted or replaced data`)
 )
 
 // follow acts on a problem, and reports whether the recovery can go on. obstacle is nil if the application is up.
@@ -282,9 +298,11 @@ func (r *recovery) follow(p *wherryv1.Problem, obstacle error) bool {
 	case wasFollowed && time.Since(followed) < generous(remedyTime):
 		return true
 	case r.hasToCorrect(age):
-		r.followed[key] = time.Now()
 		r.edit(false)
-		r.apply("")
+		if !r.apply("").ok() && r.app.isCompose() { // it may have stopped the services for a restore point
+			r.disturb()
+		}
+		r.followed[key] = time.Now()
 		return r.spend(obstacle, p)
 	case strings.HasSuffix(p.GetRemedy().GetCommand(), " history"): // a restore takes its place once the planner accepts it
 		return r.tolerate(p, age, stuckLimit)
@@ -294,7 +312,15 @@ func (r *recovery) follow(p *wherryv1.Problem, obstacle error) bool {
 		r.followed[key] = time.Now()
 		r.returnToLastVersion(p.GetObject().GetName())
 		return r.spend(obstacle, p)
-	case needsPerson.MatchString(p.GetRemedy().GetCommand()):
+	case isComposeUp(p.GetRemedy().GetCommand()) && r.app != nil && !r.isIdeal():
+		if age < generous(remedyTime) { // most such problems end with their fault
+			return true
+		}
+		r.disturb()
+		r.freesSpace(r.apply("").stderr)
+		r.followed[key] = time.Now()
+		return r.tolerate(p, age, stuckLimit) && r.spend(obstacle, p)
+	case needsPerson.MatchString(pointID.ReplaceAllString(p.GetRemedy().GetCommand(), "")):
 		return r.tolerate(p, age, editLimit)
 	default:
 		return r.tolerate(p, age, stuckLimit) && r.spend(obstacle, p) && r.runRemedy(p)

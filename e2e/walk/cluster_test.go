@@ -63,9 +63,10 @@ type cluster struct {
 	// hasStandby means that the members are a voter and a standby.
 	hasStandby bool
 	// spare is the space in MiB that a tight disk leaves for further volumes. It is 0 for roomy disks.
-	spare   int
-	catalog *catalog
-	watcher *watcher
+	spare    int
+	catalog  *catalog
+	watcher  *watcher
+	registry *testimage.Registry
 	// roots has the last result of root for each node.
 	roots sync.Map
 
@@ -121,7 +122,9 @@ func (c *cluster) repository() string { return filepath.Join(c.dir, "repository"
 
 // writeFiles creates the files that the commands need in their working directory.
 func writeFiles(t *testing.T, dir string) {
-	image := harness.Must(testimage.Program("writer"))(t)
+	payload := make([]byte, 1<<20)
+	harness.Must(rand.NewChaCha8([32]byte{}).Read(payload))(t)
+	image := harness.Must(writerImage("imported"))(t)
 	images := map[string]*testimage.Image{}
 	for version := range imageTags {
 		images[imageOf(version)] = image
@@ -130,6 +133,7 @@ func writeFiles(t *testing.T, dir string) {
 		os.CopyFS(dir, os.DirFS("testdata/apps")),
 		os.Mkdir(filepath.Join(dir, "repository"), 0o755),
 		os.WriteFile(filepath.Join(dir, passphraseFile), []byte("the passphrase of the walk\n"), 0o600),
+		os.WriteFile(filepath.Join(dir, payloadFile), payload, 0o644),
 		testimage.WriteFile(filepath.Join(dir, imageFile), testimage.WriteOCI, images),
 	); err != nil {
 		t.Fatal(err)
@@ -150,6 +154,8 @@ func (c *cluster) createBed(setup *script.Call, r *rand.Rand) {
 	}
 	c.bed = harness.NewBedWith(c.t, o)
 	c.must(c.bed.Load(c.t.Context(), filepath.Join(c.dir, imageFile)))
+	c.registry = testimage.NewRegistry()
+	c.t.Cleanup(harness.Must(harness.ServeRegistry(c.t.Context(), c.bed, c.registry))(c.t))
 	setup.Commands = []string{
 		fmt.Sprintf("testbed up --members %d --nodes %d --disk 1Gi --file-system %s", o.Members, o.Nodes, o.FileSystem),
 		"testbed load " + imageFile,

@@ -123,7 +123,7 @@ func (u *call) answer(r result) string {
 	if strings.Contains(r.stderr, "confirm the plan with --yes") {
 		return r.line + " --yes"
 	}
-	if strings.Contains(r.stderr, "a way back by --no-restore-point") && !u.isIdeal() {
+	if isComposeUp(r.line) && strings.Contains(r.stderr, "a way back by --no-restore-point") && !u.isIdeal() {
 		return r.line + " --no-restore-point"
 	}
 	if offers := captured(offeredCommand, r.stderr); len(offers) > 0 {
@@ -141,6 +141,9 @@ func (u *call) on(host, format string, args ...any) result {
 func (u *call) within(limit time.Duration, host, line string) result {
 	if u.killed {
 		return result{line: line, err: errKilled}
+	}
+	if isComposeUp(line) && u.isIdeal() {
+		limit = updateLimit
 	}
 	ctx, isFirst, ended := u.beginCommand()
 	r := u.cluster.execute(ctx, generous(limit), host, line)

@@ -26,6 +26,8 @@ var (
 const (
 	// commandLimit is the time after which the user interrupts a command.
 	commandLimit = time.Minute
+	// updateLimit is commandLimit for a `compose up` that must end. It makes a restore point, and waits for several crashes.
+	updateLimit = 2 * commandLimit
 	// backupLimit is commandLimit for backups. restic takes seconds to create the repository of each new volume.
 	backupLimit = harness.Patience
 	// silenceLimit is how long an application may be down without a problem. status reports most causes after two minutes.

@@ -77,7 +77,7 @@ func restoreAll(u *call) {
 	}
 	u.change(func(i *intent) {
 		i.restoredAll = true
-		i.restoredVersion = saved.version
+		i.restoredVersions = map[*writer]int{u.app.writers[0]: saved.version}
 		i.otherMoment = nil // no warning is an excuse
 		i.otherVersion = nil
 	})

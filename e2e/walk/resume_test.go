@@ -19,6 +19,16 @@ var errResumed = errors.New("the user has just started the application")
 // resume starts what the user has stopped or deleted. It returns an error if there was anything to do.
 func (r *recovery) resume() error {
 	v := r.view
+	for _, p := range v.pods {
+		// As with Docker, an interrupted `compose run --rm` leaves its container.
+		if p.Labels["compose.wherry.dev/run"] != "" && p.DeletionTimestamp == nil {
+			if !r.failed && r.exclusive && slices.Contains(r.actions, "compose-run") { // a restore may bring a pod back
+				r.fail(checkRest, "`compose run --rm` has left the container %s", p.Name)
+			}
+			r.wherry("delete pod %s --wait=false", p.Name)
+			return errResumed
+		}
+	}
 	for _, c := range v.claims {
 		if isAside := !slices.Contains(r.app.claims(), c.Name); isAside && claims.Bound(&c) && v.checkReady(r.app) == nil {
 			r.wherry("delete pvc %s", c.Name)
@@ -100,10 +110,14 @@ func (r *recovery) composeUp(misplaced bool) result {
 	for _, claim := range elsewhere {
 		r.freesSpace(r.wherry("volume move %s %s", claim, node).stderr)
 	}
-	up := r.apply(" --empty --node " + node)
+	apply := r.apply
+	if slices.ContainsFunc(r.view.volumes, func(v corev1.PersistentVolume) bool { return len(claims.HoldOf(&v).Images) > 0 }) {
+		apply = r.applyLastVersions // after the restore of the state, no other version starts
+	}
+	up := apply(" --empty --node " + node)
 	for _, gone := range goneClaim.FindAllStringSubmatch(up.stderr, -1) {
 		if !r.shell("%s", gone[1]).ok() { // the data may have been purged
-			up = r.apply(" " + gone[2] + " --node " + node)
+			up = apply(" " + gone[2] + " --node " + node)
 		}
 	}
 	r.freesSpace(up.stderr)
@@ -133,11 +147,27 @@ func (r *recovery) isSplit() bool {
 
 // returnToLastVersion edits a workload as status advises after the restore of the state.
 func (r *recovery) returnToLastVersion(claim string) {
+	if r.app.isCompose() {
+		r.applyLastVersions("")
+		return
+	}
 	const replace = `{"op": "replace", "path": "/spec/template/spec/containers/0/%s", "value": "%s"}`
 	last, _, _ := r.app.writerOf(claim).state()
 	r.wherry("patch %s --type json -p '[%s, %s]'", r.app.workloadOf(claim),
 		fmt.Sprintf(replace, "image", imageOf(last.Version)), fmt.Sprintf(replace, "args/1", fmt.Sprint("version-", last.Version)))
 	r.wherry("delete pods --field-selector status.phase=Pending")
+}
+
+// applyLastVersions runs `compose up` with the versions that have run last. It uses a copy, because the version of the file only grows.
+func (r *recovery) applyLastVersions(flags string) result {
+	file := r.app.name + "/last.yaml"
+	commands := ""
+	for _, w := range r.app.writers {
+		last, _, _ := w.state()
+		commands += fmt.Sprintf("/^  %s:/,/labels:/{%s}; ", w.name, setVersion(fmt.Sprint("version-", last.Version), imageOf(last.Version)))
+	}
+	r.must(r.shell("sed -E '%s' %s >%s", commands, r.app.file, file))
+	return r.shell("%s%s", upCommand(file), flags)
 }
 
 // awaitsGrowth reports whether a claim's pod lacks the requested space. The claim's status can lag a minute behind.

@@ -76,8 +76,8 @@ type intent struct {
 	asides []exportedCopy
 	// undone has the rows that the claims had before a restore that the user has undone.
 	undone []copyRequest
-	// restoredVersion is the version that must run if the claims have got other data, or 0.
-	restoredVersion int
+	// restoredVersions has the version that each pod must run if its claims have got other data.
+	restoredVersions map[*writer]int
 	// otherMoment has the claims that may be of another moment than the other claims of their pods, and otherVersion the claims that
 	// may be newer than their pods. The user has chosen that, or was warned.
 	otherMoment, otherVersion []string
@@ -99,6 +99,8 @@ type intent struct {
 	version int
 	// outage means that the bystander's node or its network has been down.
 	outage bool
+	// sequels has the ends of actions, which run when the application is up and status has no problem.
+	sequels []func(*recovery)
 }
 
 // permit allows a claim to get the data of a copy.
@@ -158,6 +160,10 @@ func (s *step) excuse(claims ...string) {
 }
 
 func (s *step) disturb() { s.change(func(i *intent) { i.disturbed = true }) }
+
+func (s *step) whenUp(sequel func(*recovery)) {
+	s.change(func(i *intent) { i.sequels = append(i.sequels, sequel) })
+}
 
 func (s *step) permit(p permit, claims ...string) {
 	s.change(func(i *intent) {
