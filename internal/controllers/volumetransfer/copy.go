@@ -59,6 +59,9 @@ func (c *controller) moveWithoutSource(ctx context.Context, v *volume, missing e
 	}
 	to := claims.LocalNode(v)
 	if found, err := c.look(ctx, to, v.Name, callTimeout); err != nil || found != volumedata.Present {
+		if claims.HoldOf(v).Unsettled() { // the search for the data waits for the end of the move
+			return finalError{missing}
+		}
 		return missing
 	}
 	c.events.Event(v, corev1.EventTypeWarning, "VolumeDataFound", fmt.Sprintf(

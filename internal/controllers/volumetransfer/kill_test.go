@@ -580,3 +580,18 @@ func TestLargeSourceIsPausedOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestRewoundMoveEndsIfNeitherNodeHasTheData(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := newCluster(t).newSimulation(t)
+		w.existing("old")
+		w.request(w.other, claims.Transfer{Kind: claims.Move})
+		w.update(claims.WithHold(w.volume(), claims.Hold{Reason: claims.Searching}))
+		home := w.disks[w.home]
+		home.live, home.trash = home.trash, home.live
+		w.rounds(3)
+		if got := claims.TransferOf(w.volume()); got.State != claims.Failed {
+			t.Errorf("the transfer is %+v, want it given up, so that the search can begin", got)
+		}
+	})
+}

@@ -75,10 +75,19 @@ func WithHold(v *corev1.PersistentVolume, h Hold) *corev1.PersistentVolume {
 func (h Hold) Unsettled() bool { return h.Reason != "" && h.Reason != OtherVersion }
 
 // Rewound returns a copy of v that is held because the state may have lost writes, and reports whether v needs that. A replicated
-// volume is verified by its own protocol, and an unfinished transfer decides by itself where the data are.
+// volume is verified by its own protocol.
 func Rewound(v *corev1.PersistentVolume) (*corev1.PersistentVolume, bool) {
 	bound := v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != ""
-	if LocalNode(v) == "" || !bound || Replicated(v) || TransferOf(v).Active() {
+	if LocalNode(v) == "" || !bound || Replicated(v) {
+		return nil, false
+	}
+	switch t := TransferOf(v); {
+	case !t.Active():
+	case t.PartOf != "" && (t.Kind == Restore || t.Kind == Revert):
+		// It may have ended long ago, and would now replace newer data. Its restore waits for a person.
+		v = GiveUp(v, "the cluster's state was restored or taken over meanwhile")
+	case t.Kind == Move, t.Kind == Import, t.Kind == Revert: // the search begins when they have ended
+	default: // the transfer may wait for pods or for the recovery, which a hold would block
 		return nil, false
 	}
 	former := HoldOf(v)

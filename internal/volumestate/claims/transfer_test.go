@@ -265,3 +265,31 @@ func TestClaimOf(t *testing.T) {
 		})
 	}
 }
+
+func TestStateThatWasSavedDuringATransfer(t *testing.T) {
+	for _, tt := range []struct {
+		name    string
+		node    string
+		request Transfer
+		want    TransferState
+	}{
+		{"move", "n2", Transfer{Kind: Move}, Moving},
+		{"import", "n1", Transfer{Kind: Import}, Receiving},
+		{"rollback", "n1", Transfer{Kind: Revert}, Reverting},
+		{"restore of a backup", "n1", Transfer{Kind: Restore, PartOf: "A"}, Failed},
+		{"restore of a snapshot", "n1", Transfer{Kind: Revert, PartOf: "A"}, Failed},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			v, held := Rewound(begin(t, volumeFor("uid"), tt.node, tt.request))
+			if !held || !HoldOf(v).Unsettled() {
+				t.Fatal("the volume is not held")
+			}
+			if got := TransferOf(v); got.State != tt.want || HoldOf(v).Transfer != got.ID {
+				t.Errorf("got %+v with the hold %+v, want the state %s, and a hold that knows the transfer", got, HoldOf(v), tt.want)
+			}
+		})
+	}
+	if _, held := Rewound(begin(t, volumeFor("uid"), "n1", Transfer{Kind: Restore})); held {
+		t.Error("a volume that the recovery is restoring is held")
+	}
+}
