@@ -12,9 +12,11 @@ import (
 	"sync"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/sandbox"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -182,8 +184,8 @@ func (w *Worker) restoreDirectory(ctx context.Context, v *volume) error {
 			return v.repository.Restore(ctx, v.Snapshot, sandbox.Volume{Directory: dir})
 		},
 		Check: func(s inplace.State) error {
-			if !slices.Contains(w.Fenced(d.Namespace), d.Path) {
-				return apierr.New(apierr.ErrConflict, "the node has not heard of the restore yet")
+			if err := w.checkFenced(d); err != nil {
+				return err
 			}
 			if err := hostdirs.CheckMounted(d.Mount, s.Mount); err != nil {
 				return fmt.Errorf("%w: mount it or, to restore without that disk, run `wherry restore PATH --to last-backup`", err)
@@ -197,7 +199,7 @@ func (w *Worker) restoreDirectory(ctx context.Context, v *volume) error {
 		return err
 	case d.Stamp == "" && used.MountedAt != "" && w.runsOn(v): // the machine has outlived the former cluster
 		v.result.Note = "pods run on its data"
-		return nil
+		return w.checkAllRun(d)
 	default:
 		return apierr.New(apierr.ErrConflict, "%v", used)
 	}
@@ -219,11 +221,34 @@ func (w *Worker) runsOn(v *volume) bool {
 	return !inUse || used.MountedAt == ""
 }
 
+// checkAllRun returns an error if a pod of the restored state has yet to start on a directory. Its successor may have been a later
+// version, so a person must decide.
+func (w *Worker) checkAllRun(d *job.Directory) error {
+	if err := w.checkFenced(d); err != nil { // the node still has the pods of the former cluster
+		return err
+	}
+	runs := func(c corev1.ContainerStatus) bool { return c.State.Running != nil }
+	for _, p := range w.Pods() {
+		uses := p.Namespace == d.Namespace && hostdirs.Uses(&p.Spec, d.Path)
+		if uses && !podstate.Done(p) && !slices.ContainsFunc(p.Status.ContainerStatuses, runs) {
+			return fmt.Errorf("its files may be of a later version than pod %s, which waits for them", p.Name)
+		}
+	}
+	return nil
+}
+
+func (w *Worker) checkFenced(d *job.Directory) error {
+	if !slices.Contains(w.Fenced(d.Namespace), d.Path) {
+		return apierr.New(apierr.ErrConflict, "the node has not heard of the restore yet")
+	}
+	return nil
+}
+
 // awaitFence gives the node's assignment, which may come from another member than the job, some time to catch up.
 func (w *Worker) awaitFence(ctx context.Context, d *job.Directory) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	for ctx.Err() == nil && !slices.Contains(w.Fenced(d.Namespace), d.Path) {
+	for ctx.Err() == nil && w.checkFenced(d) != nil {
 		wake.Sleep(ctx, 50*time.Millisecond)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // writer stands in for a pod that appends to a file in a volume, and then to one in a directory.
@@ -124,5 +125,24 @@ func TestGroupsAreOneWhereTheNodeCanClone(t *testing.T) {
 		if got := len(b.groups(t.Context(), list)); got != want {
 			t.Errorf("got %d freezes, want %d", got, want)
 		}
+	}
+}
+
+func TestRunningPodDoesNotAdmitAnOlderNeighbor(t *testing.T) {
+	w := addDirectory(newBed(t, "a", "b"))
+	d := w.job.Volumes[1].Directory
+	running := w.Pods()[0]
+	waiting := running.DeepCopy()
+	waiting.Name = "old"
+	running.Status.ContainerStatuses = []corev1.ContainerStatus{{State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}}}
+	w.Pods = func() []*corev1.Pod { return []*corev1.Pod{running, waiting} }
+	if err := w.checkAllRun(d); err == nil || !strings.Contains(err.Error(), "later version than pod old") {
+		t.Errorf("with a waiting pod: got %v, want an error that names it", err)
+	}
+	waiting.Status.Phase = corev1.PodSucceeded
+	no(t, w.checkAllRun(d))
+	w.Fenced = func(string) []string { return nil }
+	if err := w.checkAllRun(d); !errors.Is(err, apierr.ErrConflict) {
+		t.Errorf("before the restored state has arrived: got %v, want a conflict", err)
 	}
 }

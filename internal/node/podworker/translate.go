@@ -170,7 +170,7 @@ func (t volumeTranslator) checkDirectories(mounted string) error {
 	}
 	for dir := path.Clean(mounted); dir != path.Dir(dir); dir = path.Dir(dir) {
 		if t.cluster.IsLost(t.pod.Namespace, dir) {
-			return fmt.Errorf("directory %s is missing, but has backups: mount its disk, run `wherry -n %s restore`, or create it "+
+			return fmt.Errorf("directory %s is missing, but was backed up: mount its disk, run `wherry -n %s restore`, or create it "+
 				"to begin empty", dir, t.pod.Namespace)
 		}
 	}
