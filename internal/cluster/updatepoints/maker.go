@@ -94,7 +94,7 @@ func (l *Log) displaces(next, old point) bool {
 }
 
 func (p *Plan) objects() (all []api.Object) {
-	for _, s := range p.members {
+	for _, s := range p.returning {
 		if s.removed || p.mustStop(s) {
 			all = append(all, savedobjects.Running(s.Object, s.description().Replicas))
 		} else {
@@ -230,7 +230,7 @@ func (m Maker) stamp(ctx context.Context, plan *Plan, d hostdirs.Directory, name
 		return "", err
 	}
 	stamp := claims.Stamp{Namespace: plan.namespace, NamespaceUID: plan.namespaceUID, Directory: d.Path, Volume: name, Node: d.Node}
-	for _, s := range plan.members {
+	for _, s := range plan.returning {
 		stamp.Images = claims.MergeImages(stamp.Images, hostdirs.ImagesOn(d.Path, &s.template().Spec))
 	}
 	return stamp.Sign(lineage.Key), nil

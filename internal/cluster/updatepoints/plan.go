@@ -41,6 +41,8 @@ type Plan struct {
 	members      []*service
 	claims       []string
 	directories  []hostdirs.Directory
+	// returning has the members whose objects belong to the data. After a restore of the cluster's state, some may be older.
+	returning []*service
 }
 
 // Data returns the names of the claims, and the paths of the directories. Without data, no point is needed.
@@ -89,6 +91,13 @@ func (m Maker) Plan(ctx context.Context, namespace string, versions map[string]s
 	p.members = filter.Slice(all, func(s *service) bool { return slices.Contains(p.members, s) || p.isWriter(s) })
 	for _, s := range filter.Slice(p.members, p.mustStop) {
 		p.Stops = append(p.Stops, s.Object)
+	}
+	for _, s := range p.members {
+		if s.isOutdated(snap) {
+			p.leaveOut("the former image of service "+s.GetName(), "another version has written its data since")
+		} else {
+			p.returning = append(p.returning, s)
+		}
 	}
 	return p, nil
 }
@@ -150,6 +159,8 @@ func (m Maker) checkSnapshot(ctx context.Context, snap *store.Snapshot, v *corev
 		return fmt.Errorf("its node %s is not ready", claims.Home(v))
 	case claims.Fenced(v) || claims.TransferOf(v).Active():
 		return errors.New("it is being moved or restored")
+	case claims.HoldOf(v).Unsettled() && !claims.HoldOf(v).New:
+		return errors.New("it is waiting until its newest data are known")
 	case isServed(snap):
 		return m.API.CheckCreate(ctx, snapshots.Object(snapshots.New(claim.Namespace, "update-check", claim.Name)))
 	case !snapshots.Defined(snap) && settings.Read(snap).VolumeSnapshots == settings.SnapshotsOff:

@@ -17,6 +17,8 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 var (
@@ -65,6 +67,14 @@ func (s *service) claims() (names []string) {
 		}
 	}
 	return names
+}
+
+// isOutdated reports whether a hold keeps the service's images from starting on one of its claims.
+func (s *service) isOutdated(snap *store.Snapshot) bool {
+	return slices.ContainsFunc(s.claims(), func(name string) bool {
+		v := rollback.Workload{Object: s.Object}.VolumeOf(name, snap.Lookup)
+		return v != nil && len(claims.OtherImages(claims.HoldOf(v).Images, savedobjects.ImagesOn(name, s.Object))) > 0
+	})
 }
 
 // needs reports whether the service cannot run as before without an object of its project.

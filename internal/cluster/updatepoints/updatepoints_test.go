@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -26,6 +27,7 @@ import (
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
@@ -210,5 +212,34 @@ func TestTemplateGetsNoPathThatPodSecurityForbids(t *testing.T) {
 		labels := map[string]string{projects.ProjectLabel: "shop", "pod-security.kubernetes.io/enforce": "baseline"}
 		p.put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", UID: "first", Labels: labels}})
 		p.expect("data", p.planFor("app").Data())
+	})
+}
+
+// hold gives the service app a claim whose volume has a hold.
+func (p *project) hold(h claims.Hold) {
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}}
+	node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
+	p.put(node)
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "rows", UID: "rows"}}
+	claim.Spec.VolumeName = "v"
+	p.put(claim)
+	p.put(claims.WithHold(claims.LocalVolume("v", claim, &storagev1.StorageClass{}, "n1"), h))
+	app := stoppedService("app", "", "db")
+	app.Spec.Template.Spec.Volumes[0].HostPath = nil
+	app.Spec.Template.Spec.Volumes[0].PersistentVolumeClaim = &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "rows"}
+	p.put(app)
+}
+
+func TestPointHasNoObjectsThatAreOlderThanItsData(t *testing.T) {
+	inProject(t, func(p *project) {
+		p.hold(claims.Hold{Reason: claims.OtherVersion, Images: []string{"migration=new"}})
+		p.expect("objects after another container has run", namesOf(p.planFor("app").objects()), "app=2", "db=2")
+		p.hold(claims.Hold{Reason: claims.OtherVersion, Images: []string{"app=new"}})
+		p.expect("objects", namesOf(p.planFor("app").objects()), "db=2")
+		p.expect("data", p.planFor("app").Data(), "rows", "/srv/db")
+		p.hold(claims.Hold{Reason: claims.Searching})
+		if _, err := p.Plan(p.Context(), "shop", map[string]string{"app": "new="}); !strings.Contains(fmt.Sprint(err), "newest data") {
+			p.Errorf("during the search for the data: got %v, want a refusal", err)
+		}
 	})
 }
