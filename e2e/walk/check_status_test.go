@@ -167,6 +167,9 @@ func (v *view) checkReady(a *app) error {
 		if t := claims.TransferOf(&pv); t.Active() {
 			return fmt.Errorf("the transfer %s of claim %s is %s", t.Kind, pv.Spec.ClaimRef.Name, t.State)
 		}
+		if claims.HoldOf(&pv).Unsettled() {
+			return fmt.Errorf("claim %s waits for its newest data", pv.Spec.ClaimRef.Name)
+		}
 		if claims.Fenced(&pv) {
 			return fmt.Errorf("claim %s is being restored", pv.Spec.ClaimRef.Name)
 		}
@@ -297,6 +300,10 @@ func (r *recovery) follow(p *wherryv1.Problem, obstacle error) bool {
 		return true
 	case wasFollowed && time.Since(followed) < generous(remedyTime):
 		return true
+	case p.GetReason() == "ClaimOfOtherVersion" && r.app != nil: // a corrected version would have to wait too
+		r.followed[key] = time.Now()
+		r.returnToLastVersion(p.GetObject().GetName())
+		return r.spend(obstacle, p)
 	case r.hasToCorrect(age):
 		r.edit(false)
 		if !r.apply("").ok() && r.app.isCompose() { // it may have stopped the services for a restore point
@@ -308,10 +315,6 @@ func (r *recovery) follow(p *wherryv1.Problem, obstacle error) bool {
 		return r.tolerate(p, age, stuckLimit)
 	case showsMore.MatchString(p.GetRemedy().GetCommand()):
 		return r.tolerate(p, age, stuckLimit) && (wasFollowed || r.runRemedy(p))
-	case p.GetReason() == "ClaimOfOtherVersion" && r.app != nil:
-		r.followed[key] = time.Now()
-		r.returnToLastVersion(p.GetObject().GetName())
-		return r.spend(obstacle, p)
 	case isComposeUp(p.GetRemedy().GetCommand()) && r.app != nil && !r.isIdeal():
 		if age < generous(remedyTime) { // most such problems end with their fault
 			return true

@@ -170,7 +170,8 @@ func (u *call) within(limit time.Duration, host, line string) result {
 		u.fail(checkTruth, "a command does not end: %v", r)
 	}
 	u.interpret(r)
-	if isFirst && !r.ok() {
+	// A recovery may follow an action of the cluster, which has changed the application without a command of its step.
+	if isFirst && !r.ok() && u.Name != recoveryCall {
 		u.checkRefusal(r)
 	}
 	return r

@@ -56,6 +56,8 @@ func (r *recovery) resume() error {
 	switch {
 	case v.holdsDeletedClaim():
 		last = r.wherry("delete pods --all")
+	case r.app.isCompose() && slices.ContainsFunc(v.volumes, isSearchedFor): // its node is not known yet
+		return nil
 	case r.app.isCompose():
 		misplaced := slices.ContainsFunc(v.workloads, func(w workload) bool { return w.node != r.composeNode() }) || r.isSplit()
 		if v.isComplete(r.app) && !stopped && !misplaced && !r.composeIsOutdated() {
@@ -75,6 +77,10 @@ func (r *recovery) resume() error {
 	r.blocked = cmp.Or(blocked, time.Now())
 	time.Sleep(time.Second)
 	return fmt.Errorf("the user cannot start the application: %v", last)
+}
+
+func isSearchedFor(pv corev1.PersistentVolume) bool {
+	return claims.HoldOf(&pv).Reason == claims.Searching
 }
 
 // composeIsOutdated reports whether the services have different versions, as after a killed `up`.

@@ -149,10 +149,13 @@ func (r *round) afterRecovery(epilogue func(*call)) {
 	r.epilogues = append(r.epilogues, epilogue)
 }
 
+// recoveryCall is the name of the calls that bring the applications back.
+const recoveryCall = "recover"
+
 // check brings the applications back, and runs the checks. It returns the commands that it has run.
 func (r *round) check() []string {
 	c := r.cluster
-	admin := r.newCall(&script.Call{Subject: clusterSubject, Name: "recover"}, 0)
+	admin := r.newCall(&script.Call{Subject: clusterSubject, Name: recoveryCall}, 0)
 	if admin.firstFailure() != nil || !r.awaitMachines(admin) {
 		return admin.Commands
 	}
@@ -162,7 +165,7 @@ func (r *round) check() []string {
 		if a.retired {
 			continue
 		}
-		u := r.newCall(&script.Call{Subject: a.name, Name: "recover"}, 0)
+		u := r.newCall(&script.Call{Subject: a.name, Name: recoveryCall}, 0)
 		users = append(users, u)
 		group.Go(func() {
 			u.up = u.recover()
