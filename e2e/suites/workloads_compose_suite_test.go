@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -43,37 +42,11 @@ func checkClosed(c *fixture.ComposeDir, member string, other *fixture.ComposeDir
 	other.Do("compose exec "+outsider+" sh -c 'busybox timeout 5 "+command+" || echo closed'", "closed")
 }
 
-// pushShopImages serves images of Debian's PostgreSQL, Redis and nginx that behave like the usual ones: they have
-// users, volumes, ports and health checks.
+// pushShopImages serves fixture.ShopImages.
 func pushShopImages(d *harness.Cluster) {
-	programs, err := testimage.FromTar(os.Getenv("WHERRY_PROGRAMS"))
+	images, err := fixture.ShopImages()
 	d.Check(err)
-	spec, err := testimage.BusyboxSpec()
-	d.Check(err)
-	spec.Base = programs
-	base, err := testimage.Build(spec)
-	d.Check(err)
-	check := func(command string) *testimage.Healthcheck {
-		return &testimage.Healthcheck{Test: []string{"CMD-SHELL", command}, Interval: time.Second, Timeout: time.Minute, Retries: 300}
-	}
-	for name, spec := range map[string]testimage.Spec{
-		"postgres:1": {
-			User: "web", Volumes: []string{"/pg"}, StopSignal: "SIGINT",
-			Healthcheck: check(fixture.PostgresPath + "pg_isready -h 127.0.0.1"),
-			// PostgreSQL refuses a directory of another owner or mode.
-			Layers: []testimage.Layer{{{Name: "pg", Dir: true, Mode: 0o700, UID: 1000, GID: 1000}}},
-			Cmd: []string{"sh", "-ec", fixture.PostgresPath + `if [ ! -e /pg/PG_VERSION ]; then
-				echo "$POSTGRES_PASSWORD" >/tmp/password; initdb -D /pg -U app --pwfile=/tmp/password --auth-host=scram-sha-256 --locale=C
-				echo "host all all all scram-sha-256" >>/pg/pg_hba.conf; fi
-				exec postgres -D /pg -c listen_addresses='*' -c unix_socket_directories=/tmp -c min_wal_size=32MB -c max_wal_size=64MB`},
-		},
-		"redis:1": {Volumes: []string{"/data"}, Cmd: strings.Fields("redis-server --dir /data --protected-mode no --appendonly yes")},
-		"nginx:1": {Cmd: strings.Fields("nginx -c /etc/nginx.conf")},
-		"app:1":   {ExposedPorts: map[string]struct{}{"8000/tcp": {}}, Cmd: strings.Fields("busybox httpd -f -p 8000 -h /site")},
-	} {
-		spec.Base, spec.Env = base, []string{"PATH=/bin:/usr/bin:/usr/sbin"}
-		image, err := testimage.Build(spec)
-		d.Check(err)
+	for name, image := range images {
 		d.Check(harness.Shared.Registry.Push(name, image))
 	}
 	stop, err := harness.ServeRegistry(d.Context(), d.Bed, harness.Shared.Registry)
