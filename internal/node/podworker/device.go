@@ -11,7 +11,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
-	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
@@ -120,19 +119,17 @@ func (d podDevices) free(ctx context.Context) error {
 	return errors.Join(d.unassign(), d.claims.Free(ctx, d.uid))
 }
 
-// addTo gives a container its devices. Variables and mounts of the pod's spec override the plug-in's.
-func (d podDevices) addTo(ctx context.Context, pod *corev1.Pod, spec *corev1.Container, cfg *runtime.ContainerConfig) (err error) {
+// addTo gives a container its devices, also the CDI devices in cdi. Variables and mounts of the pod's spec override the plug-in's.
+func (d podDevices) addTo(
+	ctx context.Context, pod *corev1.Pod, spec *corev1.Container, cdi []string, cfg *runtime.ContainerConfig,
+) (err error) {
 	var claimed []string
 	if d.claims != nil {
 		if claimed, err = d.claims.CDI(pod, spec); err != nil {
 			return err
 		}
 	}
-	options, err := podspec.OptionsOf(pod.Annotations, &pod.Spec)
-	if err != nil {
-		return err
-	}
-	claimed = slices.Concat(claimed, options[spec.Name].CDIDevices)
+	claimed = slices.Concat(claimed, cdi)
 	if d.manager == nil && len(claimed) > 0 {
 		return errors.New("this node manages no devices, so it has no CDI devices")
 	}

@@ -202,7 +202,7 @@ func TestDevices(t *testing.T) {
 			t.Errorf("allocated %s, want %s", got, want)
 		}
 		cfg := runtime.ContainerConfig{Env: []string{"MINE=yes"}}
-		if err := w.devices.addTo(t.Context(), p, &p.Spec.Containers[0], &cfg); err != nil {
+		if err := w.devices.addTo(t.Context(), p, &p.Spec.Containers[0], nil, &cfg); err != nil {
 			t.Fatal(err)
 		}
 		if got, want := fmt.Sprintf("%v %+v %+v", cfg.Env, cfg.Mounts, cfg.Devices), "[MINE=yes DEVICE=7] "+

@@ -58,12 +58,9 @@ type pullAttempt struct {
 // findImage uses the image that is on the node, or pulls it in the background.
 func (l *puller) findImage(ctx context.Context, p *podRecord, c *container) {
 	spec := p.spec(c.name)
-	// A kept writable layer belongs on the image that it was made on, even if the tag has moved.
-	if own, _ := l.instances.Of(p.pod); own.Images[spec.Image] != "" {
-		if img, ok := l.images.Lookup(own.Images[spec.Image]); ok {
-			l.useImage(p, c, img, fmt.Sprintf("Container image %q already present on machine", spec.Image))
-			return
-		}
+	if img, ok := l.belowLayer(p.pod, spec.Image); ok {
+		l.useImage(p, c, img, fmt.Sprintf("Container image %q already present on machine", spec.Image))
+		return
 	}
 	ref, available := l.reference(p.pod, spec.Image)
 	auths, problems := pullSecrets(l.cluster, p.pod)

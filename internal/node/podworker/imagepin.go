@@ -7,7 +7,21 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/projects"
+	"github.com/wherry-project/wherry/internal/runtime/images"
 )
+
+// belowLayer returns the image on which an inherited writable layer was made, if the node still has that image.
+//
+// It comes before the pod's pin, and neither can replace the other. The node has recorded this image itself, so the image needs no
+// credentials, and pods without pins have it too, as those from `wherry compose convert`. A pin is not trusted, but it also holds
+// where there is no layer: on another node, after an eviction, and after a restore.
+func (l *puller) belowLayer(pod *corev1.Pod, name string) (images.Image, bool) {
+	own, _ := l.instances.Of(pod)
+	if own.Images[name] == "" {
+		return images.Image{}, false
+	}
+	return l.images.Lookup(own.Images[name])
+}
 
 // reference returns how to find the image that a name stands for in a pod. A Compose service keeps its image when the tag moves, or it
 // would start another version on its data. available is false if the node lacks that image, and no registry has it,

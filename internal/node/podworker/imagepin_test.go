@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"errors"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -68,5 +69,19 @@ func TestTenantCannotPinAnotherImageToATag(t *testing.T) {
 		if !b.had("works only in a Compose project") {
 			t.Errorf("events %v", b.events)
 		}
+	})
+}
+
+func TestLayerKeepsItsImageWithoutAPin(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		p := pullingPod("web", corev1.PullAlways)
+		p.Annotations = map[string]string{projects.ContainerAnnotation: "{}"}
+		store := b.keepInstances()
+		if err := errors.Join(store.Acquire(p), store.UseImage(p, "app", "sha256:older")); err != nil {
+			b.t.Fatal(err)
+		}
+		b.imgs.change(func() { b.imgs.have["older"] = true })
+		b.run(p)
+		b.runs("after the tag has moved", p, "older@sha256:1")
 	})
 }

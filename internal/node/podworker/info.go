@@ -1,7 +1,6 @@
 package podworker
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
@@ -67,18 +66,12 @@ func (p *podRecord) info(container string) *Info {
 	}
 	info.ID = c.current.ID
 	info.Running = c.current.running()
-	info.NonRoot = forbidsRoot(p.pod, p.spec(container))
+	info.NonRoot = ptr.Deref(runAsNonRoot(p.pod, p.spec(container)), false)
 	info.Ended = c.current.end()
 	if c.current.ended() && willRestart(p.pod, p.spec(container), c) && !p.ending() {
 		info.Previous = c.starts - 1 // a restart is due: the logs of this run are the previous ones
 	}
 	return info
-}
-
-func forbidsRoot(pod *corev1.Pod, spec *corev1.Container) bool {
-	own := ptr.Deref(spec.SecurityContext, corev1.SecurityContext{})
-	shared := ptr.Deref(pod.Spec.SecurityContext, corev1.PodSecurityContext{})
-	return ptr.Deref(cmp.Or(own.RunAsNonRoot, shared.RunAsNonRoot), false)
 }
 
 // end returns a channel that is closed when the run has ended.

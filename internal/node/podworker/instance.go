@@ -47,15 +47,10 @@ func (i podInstance) acquire(p *podRecord) error {
 	return nil
 }
 
-// prepare makes the next run of a container look like a Docker container, with the files and logs of its earlier runs.
+// prepare gives the next run of a container the files and logs of its earlier runs.
 func (i podInstance) prepare(p *podRecord, spec *corev1.Container, c *container, cfg *runtime.ContainerConfig) error {
 	if isEphemeral(p.pod, c.name) {
 		return nil
-	}
-	if projects.IsContainer(p.pod) {
-		cfg.DockerEnv = true
-		cfg.Resources.Pids = projects.ContainerOf(p.pod).Pids[c.name]
-		cfg.Resources.Unified = map[string]string{"memory.oom.group": "0"} // the kernel kills one process, not the container
 	}
 	cfg.LayerDir, _ = i.store.Dirs(p.pod, c.name)
 	i.keepLogs(p.pod, beneath.Join(i.files.logDir, c.name))
@@ -94,9 +89,16 @@ func (i podInstance) release(pod *corev1.Pod, discard bool) error {
 	return i.store.Release(pod, discard)
 }
 
+// applyDockerSettings makes the container of a Compose service look like a Docker container.
+func applyDockerSettings(docker projects.Container, cfg *runtime.ContainerConfig) {
+	cfg.DockerEnv = true
+	cfg.Resources.Pids = docker.Pids[cfg.Name]
+	cfg.Resources.Unified = map[string]string{"memory.oom.group": "0"} // the kernel kills one process, not the container
+}
+
 // tmpfsMounts returns the file systems in memory of a Compose service's container. Their content counts as the container's memory.
-func tmpfsMounts(pod *corev1.Pod, container string) (all []runtime.Mount) {
-	for _, t := range projects.ContainerOf(pod).Tmpfs[container] {
+func tmpfsMounts(list []projects.Tmpfs) (all []runtime.Mount) {
+	for _, t := range list {
 		options := append([]string{"nosuid", "nodev", "noexec"}, filter.Slice(t.Options, projects.IsTmpfsOption)...)
 		all = append(all, runtime.Mount{Type: "tmpfs", Target: absolute(t.Target), Options: options})
 	}

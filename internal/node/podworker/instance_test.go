@@ -1,15 +1,35 @@
 package podworker
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/node/instances"
+	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/runtime/images"
 )
+
+// keepInstances makes all Compose pods belong to one service.
+func (b *bed) keepInstances() *instances.Store {
+	b.node.Instances = instances.New(instances.Config{
+		Dir:    b.t.TempDir(),
+		LogDir: b.t.TempDir(),
+		OwnerOf: func(*corev1.Pod) (instances.Owner, bool) {
+			return instances.Owner{NamespaceUID: "n", Service: "a"}, true
+		},
+		Owners: func() (map[instances.Owner]bool, bool) { return nil, false },
+		Moved:  func(string, string) bool { return false },
+		Active: func() map[string]bool { return nil },
+	})
+	return b.node.Instances
+}
 
 func TestSuccessorContinuesTheContainer(t *testing.T) {
 	tests := []struct {
@@ -24,17 +44,7 @@ func TestSuccessorContinuesTheContainer(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			inBubble(t, func(b *bed) {
-				store := instances.New(instances.Config{
-					Dir:    b.t.TempDir(),
-					LogDir: b.t.TempDir(),
-					OwnerOf: func(*corev1.Pod) (instances.Owner, bool) {
-						return instances.Owner{NamespaceUID: "n", Service: "a"}, true
-					},
-					Owners: func() (map[instances.Owner]bool, bool) { return nil, false },
-					Moved:  func(string, string) bool { return false },
-					Active: func() map[string]bool { return nil },
-				})
-				b.node.Instances = store
+				store := b.keepInstances()
 				first := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
 				first.Annotations = map[string]string{projects.ContainerAnnotation: "{}"}
 				next := first.DeepCopy()
@@ -63,7 +73,29 @@ func TestTmpfsCannotBecomeABindMount(t *testing.T) {
 	pod.Annotations = map[string]string{
 		projects.ContainerAnnotation: `{"tmpfs": {"a": [{"target": "/t", "options": ["rbind", "rshared", "dev", "size=1,dev", "uid=5"]}]}}`,
 	}
-	if got, want := tmpfsMounts(pod, "a")[0].Options, []string{"nosuid", "nodev", "noexec", "uid=5"}; !slices.Equal(got, want) {
+	got := tmpfsMounts(projects.ContainerOf(pod).Tmpfs["a"])[0].Options
+	if want := []string{"nosuid", "nodev", "noexec", "uid=5"}; !slices.Equal(got, want) {
 		t.Errorf("got the options %q, want %q", got, want)
 	}
+}
+
+func TestAnnotationsReachTheRuntime(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		pod := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+		pod.Annotations = map[string]string{projects.ContainerAnnotation: `{"pids": {"a": 7}, "tmpfs": {"a": [{"target": "/t"}]}}`}
+		w := b.run(pod)
+		b.is(pod, "Running Ready | a Running ready")
+		record := &podRecord{pod: pod.DeepCopy()}
+		c := &container{name: "a", image: &images.Image{}}
+		cfg, err := w.starter.configs.container(b.t.Context(), record, &pod.Spec.Containers[0], c)
+		hasTmpfs := slices.ContainsFunc(cfg.Mounts, func(m runtime.Mount) bool { return m.Type == "tmpfs" && m.Target == "/t" })
+		if err != nil || !hasTmpfs || !cfg.DockerEnv || cfg.Resources.Pids != 7 || cfg.Resources.Unified["memory.oom.group"] != "0" {
+			b.t.Errorf("got %+v, %v; want Docker's settings", cfg, err)
+		}
+		record.pod.Annotations[podspec.ContainerOptions] = `{"a": {"cdiDevices": ["nvidia.com/gpu=all"]}}`
+		_, err = w.starter.configs.container(b.t.Context(), record, &pod.Spec.Containers[0], c)
+		if want := "no CDI devices"; !strings.Contains(fmt.Sprint(err), want) {
+			b.t.Errorf("with a GPU that the node lacks: got %v, want %q", err, want)
+		}
+	})
 }

@@ -16,13 +16,13 @@ import (
 
 // mount adds the mounts of the container's files and volumes.
 func (b configBuilder) mount(
-	ctx context.Context, p *podRecord, spec *corev1.Container, env *environment, cfg *runtime.ContainerConfig,
+	ctx context.Context, p *podRecord, spec *corev1.Container, env *environment, tmpfs []projects.Tmpfs, cfg *runtime.ContainerConfig,
 ) error {
 	for _, m := range b.files.etcMounts(spec) {
 		m.ReadOnly = cfg.ReadOnlyRoot && projects.IsContainer(p.pod) // as in Docker
 		cfg.Mounts = append(cfg.Mounts, m)
 	}
-	cfg.Mounts = append(cfg.Mounts, tmpfsMounts(p.pod, spec.Name)...)
+	cfg.Mounts = append(cfg.Mounts, tmpfsMounts(tmpfs)...)
 	if spec.TerminationMessagePath != "" && !projects.IsContainer(p.pod) {
 		message, err := b.files.terminationMounts(spec, cfg.ID)
 		if err != nil {

@@ -18,14 +18,17 @@ import (
 // maxDirectoryEntries limits the search for devices in a directory.
 const maxDirectoryEntries = 4096
 
-// applyOptions gives a container the stop signal, ulimits and devices of the pod's annotation. imageSignal is the image's
-// stop signal.
-func applyOptions(pod *corev1.Pod, imageSignal string, cfg *runtime.ContainerConfig) error {
+// optionsOf returns a container's part of the annotation podspec.ContainerOptions.
+func optionsOf(pod *corev1.Pod, container string) (podspec.Options, error) {
 	all, err := podspec.OptionsOf(pod.Annotations, &pod.Spec)
 	if err != nil {
-		return fmt.Errorf("annotation %s: %w", podspec.ContainerOptions, err)
+		return podspec.Options{}, fmt.Errorf("annotation %s: %w", podspec.ContainerOptions, err)
 	}
-	o := all[cfg.Name]
+	return all[container], nil
+}
+
+// applyOptions applies all options but the CDI devices, which podDevices adds. imageSignal is the image's stop signal.
+func applyOptions(o podspec.Options, imageSignal string, cfg *runtime.ContainerConfig) (err error) {
 	cfg.AwaitAttach = o.AwaitAttach
 	if o.StopSignal == "" {
 		o.StopSignal = imageSignal

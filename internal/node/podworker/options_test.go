@@ -23,7 +23,10 @@ func TestContainerOptions(t *testing.T) {
 	apply := func(name, options string) (runtime.ContainerConfig, error) {
 		pod.Annotations = map[string]string{podspec.ContainerOptions: options}
 		cfg := runtime.ContainerConfig{Name: name}
-		err := applyOptions(pod, "SIGQUIT", &cfg)
+		o, err := optionsOf(pod, name)
+		if err == nil {
+			err = applyOptions(o, "SIGQUIT", &cfg)
+		}
 		return cfg, err
 	}
 	const options = `{"a": {"stopSignal": "SIGINT", "devices": [{"hostPath": "/dev/null", "path": "/dev/mine", "access": "r"}],

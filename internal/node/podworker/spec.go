@@ -209,7 +209,11 @@ func (b configBuilder) container(
 	if len(cfg.Args) == 0 {
 		return cfg, errors.New("no command specified")
 	}
-	if err := applyOptions(p.pod, img.Config.StopSignal, &cfg); err != nil {
+	options, err := optionsOf(p.pod, c.name)
+	if err != nil {
+		return cfg, err
+	}
+	if err := applyOptions(options, img.Config.StopSignal, &cfg); err != nil {
 		return cfg, err
 	}
 	own := spec.Resources
@@ -228,7 +232,11 @@ func (b configBuilder) container(
 	if err != nil {
 		return cfg, err
 	}
-	if err := b.mount(ctx, p, spec, env, &cfg); err != nil {
+	docker := projects.ContainerOf(p.pod)
+	if projects.IsContainer(p.pod) && !isEphemeral(p.pod, c.name) {
+		applyDockerSettings(docker, &cfg)
+	}
+	if err := b.mount(ctx, p, spec, env, docker.Tmpfs[c.name], &cfg); err != nil {
 		return cfg, err
 	}
 	blocks, err := blockDevices(p.pod, spec, b.volumes.paths())
@@ -236,7 +244,7 @@ func (b configBuilder) container(
 		return cfg, err
 	}
 	cfg.Devices = append(cfg.Devices, blocks...)
-	if err := b.devices.addTo(ctx, p.pod, spec, &cfg); err != nil {
+	if err := b.devices.addTo(ctx, p.pod, spec, options.CDIDevices, &cfg); err != nil {
 		return cfg, err
 	}
 	return cfg, b.mountpoints(p, spec, *img, &cfg)
@@ -342,6 +350,13 @@ func scoreFor(request, total int64) int {
 	return int(min(max(1000-1000*request/total, 3), 999))
 }
 
+// runAsNonRoot returns the container's setting, or else the pod's. It holds for the container's program and for each exec.
+func runAsNonRoot(pod *corev1.Pod, spec *corev1.Container) *bool {
+	own := ptr.Deref(spec.SecurityContext, corev1.SecurityContext{})
+	shared := ptr.Deref(pod.Spec.SecurityContext, corev1.PodSecurityContext{})
+	return cmp.Or(own.RunAsNonRoot, shared.RunAsNonRoot)
+}
+
 // applySecurity applies the security contexts of pod and container.
 func applySecurity(
 	pod *corev1.Pod, spec *corev1.Container, img images.Image, cfg *runtime.ContainerConfig,
@@ -365,7 +380,7 @@ func applySecurity(
 		name = cmp.Or(name, "0")
 		cfg.User.Name = name + ":" + strconv.FormatInt(*group, 10)
 	}
-	if err := nonRoot(cmp.Or(sc.RunAsNonRoot, psc.RunAsNonRoot), user, img, spec.Name, pod); err != nil {
+	if err := nonRoot(runAsNonRoot(pod, spec), user, img, spec.Name, pod); err != nil {
 		return err
 	}
 	cfg.User.OnlyGroups = psc.SupplementalGroupsPolicy != nil &&
