@@ -54,5 +54,10 @@ func TestRecords(t *testing.T) {
 			t.Errorf("%s has a row for %s, which is no scenario", page, name)
 		}
 	}
-	t.Logf("%d of %d scenarios agree with Docker", len(seen)-len(rows), len(seen))
+	const minScenarios, minPercent = 80, 95
+	agreeing := len(seen) - len(rows)
+	t.Logf("%d of %d scenarios agree with Docker", agreeing, len(seen))
+	if len(seen) < minScenarios || 100*agreeing < minPercent*len(seen) {
+		t.Errorf("want at least %d scenarios, of which %d %% agree: remove a difference instead of adding a row", minScenarios, minPercent)
+	}
 }
