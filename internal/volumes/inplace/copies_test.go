@@ -1,6 +1,8 @@
 package inplace
 
 import (
+	"context"
+	"os"
 	"os/exec"
 	"runtime"
 	"sync"
@@ -60,4 +62,63 @@ func TestInterruptedCopyIsNoCopy(t *testing.T) {
 		b.no(b.Sweep(t.Context(), 0))
 		b.holds(b.home, untouched)
 	}
+}
+
+const copied = ".wherry-C/former/file=old "
+
+func TestCopyOverwritesNoEarlierCopy(t *testing.T) {
+	b := newBed(t)
+	b.no(b.Copy(t.Context(), "C", b.path, "first"))
+	b.write(b.path, "migrated")
+	b.refuses(b.Copy(t.Context(), "C", b.path, "second"), "exists")
+	b.holds(b.home, copied+"data/file=migrated")
+	if list := b.List(); len(list) != 1 || list[0].Stamp != "first" {
+		t.Errorf("got the copies %+v, want the first", list)
+	}
+}
+
+func TestCancelledCopyLeavesNothing(t *testing.T) {
+	b := newBed(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	b.afterStep = cancel
+	b.refuses(b.Copy(ctx, "C", b.path, "stamp"), "canceled")
+	b.no(b.Copy(t.Context(), "C", b.path, "stamp")) // a record or a workspace would be in the way
+	b.holds(b.home, copied+untouched)
+}
+
+func TestCopyThatSomebodyNeedsDoesNotExpire(t *testing.T) {
+	b := newBed(t)
+	b.no(b.Copy(t.Context(), "C", b.path, "stamp"))
+	end := b.use(b.home + "/.wherry-C/former")
+	b.refuses(b.ExpireCopy(t.Context(), "C"), "stays")
+	end()
+	b.write(b.home+"/.wherry-C/former", "edited")
+	b.no(b.ExpireCopy(t.Context(), "C"))
+	b.holds(b.home, ".wherry-C/former/file=edited "+untouched)
+}
+
+func TestReturnToACopyKilledAtEveryStep(t *testing.T) {
+	const before, after = copied + "data/file=migrated", ".wherry-A/former/file=migrated " + copied + untouched
+	for step, died := 1, true; died; step++ {
+		b := newBed(t)
+		b.no(b.Copy(t.Context(), "C", b.path, "stamp"))
+		b.write(b.path, "migrated")
+		r := b.replacement(nil)
+		r.From = "C"
+		died = b.killedAt(step, r)
+		b.no(b.Sweep(t.Context(), 0))
+		b.holds(b.home, before, after)
+		b.no(b.Replace(t.Context(), r))
+		b.holds(b.home, after)
+	}
+}
+
+func TestLostCopyReplacesNothing(t *testing.T) {
+	b := newBed(t)
+	b.no(b.Copy(t.Context(), "C", b.path, "stamp"))
+	b.no(os.RemoveAll(b.home + "/.wherry-C/former"))
+	r := b.replacement(nil)
+	r.From = "C"
+	b.refuses(b.Replace(t.Context(), r), "no such file")
+	b.holds(b.home, untouched)
 }
