@@ -49,6 +49,9 @@ func (s *server) tracersOf(c *container) []*container {
 	return found
 }
 
+// copyCommand begins the command lines of package filecopy, which podshim may not import.
+const copyCommand = "/proc/self/exe\x00copy"
+
 // awaitProgram waits until a process that podrun started has executed its program. Until then it
 // still has open files of podrun, among them an unmasked /proc.
 func awaitProgram(pid int, podrun os.FileInfo) {
@@ -59,7 +62,7 @@ func awaitProgram(pid int, podrun os.FileInfo) {
 		}
 		// The program of package filecopy is podrun again.
 		line, err := os.ReadFile("/proc/" + itoa(pid) + "/cmdline")
-		if err == nil && strings.HasPrefix(string(line), "/proc/self/exe\x00copy") {
+		if err == nil && strings.HasPrefix(string(line), copyCommand) {
 			return
 		}
 	}

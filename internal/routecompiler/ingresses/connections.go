@@ -40,8 +40,7 @@ func (s *connectionSet) add(in *ingress, svc *corev1.Service, port corev1.Servic
 	}
 	if svc.Spec.Selector[projects.ServiceLabel] != "" {
 		// Any tenant can label pods, but only an administrator can make a namespace a project's.
-		n := findNamespace(s.objects, svc.Namespace)
-		c.ToProject = n.Labels[projects.ProjectLabel] != "" || n.Annotations[projects.ProjectLabel] != ""
+		c.ToProject = projects.HoldsProject(findNamespace(s.objects, svc.Namespace))
 	}
 	if !s.known[c] {
 		s.known[c] = true

@@ -37,7 +37,8 @@ func (p *servicePlan) checkRunVolumes() error {
 	return nil
 }
 
-// forgetRunVolumes takes the mounts of `run -v` out of the record, which was before: they say nothing about the service's data.
+// forgetRunVolumes takes the mounts of `run -v` out of the record, because they say nothing about the service's data. before is
+// the record without this command's results.
 func (p *rollout) forgetRunVolumes(before record) {
 	if len(p.runTargets) == 0 {
 		return

@@ -29,7 +29,7 @@ func (p *Project) AddVolume(service, text string) (string, error) {
 	}
 	v.Target = path.Clean(v.Target)
 	s := p.Services[service]
-	s.Volumes = append(slices.Clip(s.Volumes), v)
+	s.Volumes = append(slices.Clip(s.Volumes), v) // the translation takes the last mount at a target
 	p.Services[service] = s
 	return v.Target, nil
 }

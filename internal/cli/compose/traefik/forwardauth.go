@@ -29,7 +29,7 @@ func (d *reader) readForwardAuth(r *Route, o options) bool {
 	// The setting ingress-trusted-proxies says whose headers are believed. The ingress reads no body of an answer, leaves its
 	// Location as it is, and passes on all its cookies.
 	for _, option := range []string{"trustforwardheader", "maxresponsebodysize", "preservelocationheader", "addauthcookiestoresponse"} {
-		o.list("forwardauth." + option)
+		_ = o.list("forwardauth." + option) // only removes the option
 	}
 	headers := o.list("forwardauth.authresponseheaders")
 	unverified := isTrue(o.take("forwardauth.tls.insecureskipverify"))
@@ -77,13 +77,19 @@ func (d *reader) locate(u *url.URL) error {
 		return nil
 	case address.IsLoopback() || name == "localhost" || strings.HasSuffix(name, ".docker.internal"):
 		return fmt.Errorf("names %s, which the ingress cannot reach (name the service)", name)
-	case err != nil && !strings.Contains(name, "."):
+	case err != nil && !strings.Contains(name, "."): // neither an address nor a full name
+		return d.locateNeighbour(u)
 	case u.Port() == "80" || u.Port() == "443":
 		// The ingress would replace X-Forwarded-Host, and the server would judge a request for its own login page.
 		return fmt.Errorf("names %s, which may lead through the ingress again (name the service and its port)", name)
 	default:
 		return nil
 	}
+}
+
+// locateNeighbour is locate for a bare name, which exactly one service in the shared networks must have.
+func (d *reader) locateNeighbour(u *url.URL) error {
+	name := u.Hostname()
 	switch hosts := d.neighbours[name]; len(hosts) {
 	case 0:
 		return fmt.Errorf("names %s, which is no service of this project or of a shared network (start its project first)", name)
