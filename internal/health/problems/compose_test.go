@@ -3,6 +3,7 @@ package problems
 import (
 	"fmt"
 	"maps"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -12,9 +13,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/autoupdate"
 	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/routecompiler/view"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 func withLabels(labels patch) patch { return patch{"metadata": patch{"labels": labels}} }
@@ -44,28 +47,82 @@ var kubernetesWords = regexp.MustCompile(`(?i)\b(pod|deployment|namespace)| (edi
 // aboutDRA matches the cases with ResourceClaims, which no Compose file has.
 var aboutDRA = regexp.MustCompile(`device|ResourceClaim|DRA`)
 
-// TestProjectsGetComposeTerms gives a Compose project every fault of the fixtures.
+// TestProjectsGetComposeTerms gives a Compose project every fault of testdata/cases.yaml.
 func TestProjectsGetComposeTerms(t *testing.T) {
 	want := openGolden(t, "compose.txt")
-	faults := readYAML[map[string]patch]("edges.yaml")
-	maps.Copy(faults, cases())
-	for name, fault := range faults {
-		like, _ := fault["like"].(string)
-		fault = maps.Clone(fault)
-		delete(fault, "like")
+	for name, fault := range cases() {
 		var shown []string
-		for _, p := range broken(t, asProject(), cases()[like], fault).Problems(Everything, "") {
+		for _, p := range broken(t, asProject(), fault).Problems(Everything, "") {
 			if p.Object.Project == "" || aboutDRA.MatchString(name) {
 				continue
 			}
+			shown = append(shown, formatProblem(p))
+		}
+		want.compare(t, name, strings.Join(shown, "\n"))
+	}
+}
+
+// faultsOfServices returns the faults of the fixtures, and those that only a Compose service has.
+func faultsOfServices() map[string]patch {
+	faults := readYAML[map[string]patch]("edges.yaml")
+	maps.Copy(faults, cases())
+	const (
+		update = `"id": "u", "from": "web-1", "to": "web-2", "started": [0]`
+		lost   = `"volumes": [{"claim": "data", "name": "former", "snapshot": "s", "content": "c"}]`
+		failed = `"phase": "Running", "overdue": true, "obstacle": "a pod was Ready"`
+	)
+	for _, state := range []string{
+		`"delay": {"revision": "web-2", "problem": "no room"}`,
+		`"delay": {"revision": "web-2", "problem": "no room", "outages": 1}`,
+		`"delay": {"revision": "web-0", "downgrade": true}, "last": {` + update + `}`,
+		`"delay": {"revision": "web-0", "downgrade": true}, "last": {` + update + `, ` + lost + `}`,
+		`"update": {` + update + `, "phase": "Reverting", "problem": "no room"}`,
+		`"update": {` + update + `, ` + failed + `}`,
+		`"update": {` + update + `, ` + failed + `, ` + lost + `}`,
+	} {
+		faults[state] = patch{"deployment": patch{"metadata": patch{"annotations": patch{
+			autoupdate.Follow:         autoupdate.Digest,
+			rollback.RecordAnnotation: `{"data": true, "current": "web-1", "pinned": true, ` + state + `}`,
+		}}}}
+	}
+	once := withLabels(patch{projects.ProjectLabel: "shop", projects.ServiceLabel: "once"})
+	faults["run has failed"] = patch{"like": "pod failed", "bare": once}
+	faults["service has exited"] = patch{"job": merged(merged(once, describedAs("once")), patch{
+		"kind":     "Job",
+		"metadata": patch{"name": "once"},
+		"status":   patch{"conditions": []any{patch{"type": "Failed", "status": "True"}}},
+	})}
+	return faults
+}
+
+// TestNoFindingOfAProjectHasKubernetesWords covers what `why` and the notes show too. A new reason for pods or workloads fails it
+// until a fault gives that reason to a project.
+func TestNoFindingOfAProjectHasKubernetesWords(t *testing.T) {
+	covered := map[string]bool{"CronJobMissed": true, "AutoscalerFailing": true} // no Compose file has these kinds
+	for name, fault := range faultsOfServices() {
+		like, _ := fault["like"].(string)
+		fault = maps.Clone(fault)
+		delete(fault, "like")
+		for _, f := range broken(t, asProject(), cases()[like], fault).Findings {
+			p := f.describe(Everything)
+			if p.Object.Project == "" || aboutDRA.MatchString(name) {
+				continue
+			}
+			covered[p.Reason] = true
 			text := fmt.Sprintln(report.Name(p.Object), p.Reason, p.Cause, p.Advice, report.Command(p.Remedy))
 			if word := kubernetesWords.FindString(text); word != "" {
 				t.Errorf("case %q has %q: %s", name, word, text)
 			}
-			shown = append(shown, formatProblem(p))
 		}
-		if cases()[name] != nil {
-			want.compare(t, name, strings.Join(shown, "\n"))
+	}
+	manual := string(must(os.ReadFile("../../../docs/status.md")))
+	rows := regexp.MustCompile(`(?m)^\| (pods|workloads) \|.*`).FindAllString(manual, -1)
+	if len(rows) != 2 {
+		t.Fatalf("docs/status.md has the rows %q, want one for pods and one for workloads", rows)
+	}
+	for _, match := range regexp.MustCompile("`([A-Z]\\w+)`").FindAllStringSubmatch(strings.Join(rows, ""), -1) {
+		if reason := match[1]; !covered[reason] && !covered[composeReasons[reason]] {
+			t.Errorf("no fault gives a project the reason %s: add one to faultsOfServices", reason)
 		}
 	}
 }

@@ -117,9 +117,12 @@ func servicesOf(snap *store.Snapshot, workload api.Key) []projects.Described {
 	return all
 }
 
+// isService reports whether the object belongs to a Compose service whose name is known.
+func (p part) isService() bool { return len(p.services) > 0 }
+
 // service returns the service that has a container, or else the first service, or else zero.
 func (p part) service(container string) projects.Described {
-	if len(p.services) == 0 {
+	if !p.isService() {
 		return projects.Described{}
 	}
 	return p.services[max(slices.IndexFunc(p.services, func(d projects.Described) bool { return d.Container == container }), 0)]

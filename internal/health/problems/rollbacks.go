@@ -25,7 +25,7 @@ func checkRecord(s *search, key api.Key, workload api.Object) {
 	u := r.Update
 	switch {
 	case u != nil && u.Problem != "":
-		s.add(&Finding{
+		f := s.add(&Finding{
 			Key:      key,
 			Aspect:   aspectRollback,
 			Reason:   "RollbackFailed",
@@ -35,6 +35,10 @@ func checkRecord(s *search, key api.Key, workload api.Object) {
 			Remedy:   requesting(key, rollback.Proceed, u.ID),
 			Critical: true,
 		})
+		if f.part.isService() {
+			f.suggest("Remove the cause, and the rollback continues. To start the file's image on the data as they are"+inDirectory,
+				recreateService(f.part))
+		}
 	case r.Delay != nil:
 		reportDelay(s, w, r)
 	case u != nil:
@@ -70,6 +74,16 @@ func requesting(workload api.Key, verb rollback.Verb, subject string) *remedy.Re
 	return remedy.Wherry(workload.Namespace, "annotate %s --overwrite "+rollback.RequestAnnotation+"=%s", target(workload), request)
 }
 
+// inDirectory ends the advice for a command that needs the Compose file.
+const inDirectory = ", run in the project's directory"
+
+// recreateService is the request rollback.Proceed for a Compose service: `down` ends its unfinished update, and keeps its data.
+func recreateService(p part) *remedy.Remedy {
+	compose := composeCommand(p.project)
+	name := remedy.Name(p.services[0].Name)
+	return compose.With("down %s", name).Then(compose.With("up -d --no-deps --no-restore-point %s", name))
+}
+
 func reportDelay(s *search, w rollback.Workload, r rollback.Record) {
 	key := w.Key()
 	d := r.Delay
@@ -81,19 +95,28 @@ func reportDelay(s *search, w rollback.Workload, r rollback.Record) {
 		Cause:  "its last change is not in effect: " + d.Problem,
 	})
 	proceed := requesting(key, rollback.Proceed, d.Revision)
+	reapply := "Apply the newer template again"
+	where := ""
+	if f.part.isService() {
+		proceed = recreateService(f.part)
+		reapply = "Put the newer `image` into the Compose file again"
+		where = inDirectory
+	}
 	switch {
 	case d.Downgrade:
 		if err := w.CheckUndo(r, s.snap); err != nil {
 			f.Cause = clip(f.Cause + ". The old data cannot return, because " + err.Error())
-			f.suggest("Apply the newer template again. Only if the old version can read the new data", proceed)
+			f.suggest(reapply+". Only if the old version can read the new data"+where, proceed)
 			return
 		}
 		f.suggest("If the old version can read the new data, run "+proceed.Inline()+". To return to the old data too", undoWithData(s, key))
+	case d.Outages > 0 && f.part.isService():
+		f.suggest("Remove the cause: the update gets a few attempts, hours apart. To update now, without a snapshot"+where, proceed)
 	case d.Outages > 0:
 		f.suggest("To update without a snapshot, run "+proceed.Inline()+". Otherwise remove the cause, and try again",
 			requesting(key, rollback.Retry, d.Revision))
 	default:
-		f.suggest("Remove the cause, and the update begins. To update without a snapshot", proceed)
+		f.suggest("Remove the cause, and the update begins. To update without a snapshot"+where, proceed)
 		f.Quiet = s.recent(d.Since, moment)
 	}
 }
@@ -173,7 +196,7 @@ func reportServiceRolledBack(s *search, key api.Key, r rollback.Record) {
 		Cause:  "the new image of its tag has not come up, so the former image has returned",
 	})
 	up := composeCommand(s.part(key).project).With("up -d")
-	f.suggest("The tag's next image is tried by itself. To end this report, run in the project's directory", up)
+	f.suggest("The tag's next image is tried by itself. To end this report"+inDirectory, up)
 	if r.Data {
 		f.Cause += " with its data"
 		return
