@@ -43,13 +43,14 @@ func (t troubledPod) missingConfig(message string) *Finding {
 	isNamed := func(source podspec.ConfigSource) bool {
 		return source.Name == named.Name && configKind(source.Resource) == named.Kind
 	}
-	if !isOutdated || !slices.ContainsFunc(sources, isNamed) {
+	i := slices.IndexFunc(sources, isNamed)
+	if !isOutdated || i < 0 {
 		return nil
 	}
 	f.Reason = reasonNotStarting
-	f.Cause = fmt.Sprintf("it is about to start, now that the %s %q exists", named.Kind, named.Name)
-	f.Quiet = true
 	f.suggest("See what it waits for", describeObject(t.key))
+	written := lastChange(metadataOf(t.search.snap, keyOf(sources[i].Resource, t.pod.Namespace, named.Name)))
+	t.awaitNode(f, written, fmt.Sprintf("the %s %q exists", named.Kind, named.Name))
 	return f
 }
 

@@ -253,3 +253,18 @@ func FuzzFind(f *testing.F) {
 		}
 	})
 }
+
+func TestPodIsNotAboutToStartForEver(t *testing.T) {
+	for name, cure := range map[string]patch{
+		"pod without its ConfigMap": {"site": patch{"kind": "ConfigMap", "metadata": patch{"name": "site"}}},
+		"pod that waits for a Service": {
+			"pod":     patch{"metadata": patch{"annotations": patch{"wherry.dev/start-after": "web"}}},
+			"service": patch{"spec": patch{"selector": nil}},
+		},
+	} {
+		found := broken(t, cases()[name], cure).Problems(Everything, "")
+		if len(found) != 1 || !strings.Contains(found[0].GetCause(), "its node has not noticed") {
+			t.Errorf("%s, days after the cure: found %v, want one problem that blames the node", name, found)
+		}
+	}
+}

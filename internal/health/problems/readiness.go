@@ -7,6 +7,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -78,10 +79,12 @@ func (t troubledPod) unmet(kind corev1.PodConditionType) corev1.PodCondition {
 
 // explainWait names a Service of the annotation start-after that has no ready endpoint.
 func (t troubledPod) explainWait(f *Finding) {
+	var served time.Time
 	for _, name := range podspec.StartsAfter(t.pod) {
 		key := serviceKey(name.Namespace, name.Name)
 		svc := get[*corev1.Service](t.search, key)
 		if svc != nil && hasEndpoints(t.search, svc) {
+			served = wallclock.Later(served, servedSince(t.search, svc))
 			continue
 		}
 		f.Reason = "WaitingForService"
@@ -99,8 +102,32 @@ func (t troubledPod) explainWait(f *Finding) {
 		}
 		return
 	}
-	f.Cause = "it is about to start, now that its Services are ready"
-	f.Quiet = true
+	t.awaitNode(f, served, "its Services are ready")
+}
+
+// servedSince estimates since when a Service with endpoints has had a ready pod.
+func servedSince(s *search, svc *corev1.Service) time.Time {
+	_, pod := selectedPod(s, svc.Namespace, labels.ValidatedSetSelector(svc.Spec.Selector))
+	switch {
+	case pod == nil || len(svc.Spec.Selector) == 0:
+		return lastChange(svc)
+	case !podstate.Ready(pod): // the Service may publish unready pods, which have findings of their own
+		return s.now
+	default:
+		return wallclock.Later(lastChange(svc), podstate.ReadySince(pod).Time)
+	}
+}
+
+// awaitNode describes a pod that waits for a fact that has been true since some time. The node should notice that within moments.
+func (t troubledPod) awaitNode(f *Finding, since time.Time, fact string) {
+	if t.search.recent(wallclock.Later(since, f.Since), patience) {
+		f.Cause = "it is about to start, now that " + fact
+		f.Quiet = true
+		return
+	}
+	f.Cause = "it does not start, because its node has not noticed that " + fact
+	f.suggest("Read the node's log", remedy.On(t.pod.Spec.NodeName, readNodedLog))
+	f.refine(f.Cause, nodeKey(t.pod.Spec.NodeName)) // the remedy names the node
 }
 
 // blameAwaitedServices makes the pods that wait for a Service, or their workloads, consequences of that Service.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
@@ -209,7 +210,7 @@ func each[T api.Object](s *search, resource, namespace string) iter.Seq2[api.Key
 }
 
 // lastChange returns when an object was last written, apart from its status. A grace period begins then.
-func lastChange(obj api.Object) time.Time {
+func lastChange(obj metav1.Object) time.Time {
 	last := obj.GetCreationTimestamp().Time
 	for _, m := range obj.GetManagedFields() {
 		if m.Time != nil && m.Subresource != "status" {

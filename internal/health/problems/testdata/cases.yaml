@@ -347,7 +347,7 @@ fine: {}
 fine despite an Event from another namespace: {job: {kind: Job, metadata: {name: once, namespace: another}}, event: *forged}
 fine with backups and a certificate: {settings: null, series: {state: *good, claim: *good}, ingress: *tls, certificate: {days: 30}}
 fine while a pod starts: {slice: null, pod: {metadata: {creationTimestamp: *now}, status: *unready}}
-fine once the ConfigMap exists: {pod: *unmounted, site: {kind: ConfigMap, metadata: {name: site}}}
+fine once the ConfigMap exists: {pod: *unmounted, site: {kind: ConfigMap, metadata: {name: site, creationTimestamp: *now}}}
 fine while a pod starts after a long wait:
   pod: {status: {phase: Pending, conditions: [{type: Initialized, status: "True", lastTransitionTime: *now}]}}
 fine while a pod ends: {pod: {metadata: {deletionTimestamp: *now}, status: *unready}}
