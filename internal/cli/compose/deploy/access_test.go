@@ -57,8 +57,8 @@ func TestHostileFileNeedsConsent(t *testing.T) {
 		{name: "line breaks", keys: `cap_add: ["A\nB"]`, want: []string{`capability A\nB`}},
 		{name: "a shared network", keys: "networks: [n]", rest: "networks: {n: {name: proxy}}", want: []string{"the network proxy"}},
 		{name: "a build",
-			keys: "pull_policy: build, build: {context: OTHER, ssh: [default], network: host, cache_to: ['type=local,dest=/x']}",
-			want: []string{`reads "OTHER"`, `"--ssh=default"`, `"--network=host"`, `dest=/x"`, `becomes the image "app"`}},
+			keys: "pull_policy: build, build: {context: OTHER, ssh: [default, k=/k], network: host, cache_to: ['type=local,dest=/x']}",
+			want: []string{`reads "OTHER"`, `"--ssh=default"`, `"--ssh=k=/k"`, `"--network=host"`, `dest=/x"`, `becomes the image "app"`}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

@@ -65,7 +65,7 @@ func buildArgs(p *types.Project, b *types.BuildConfig, image, platform string) [
 	flag("build-context", pairs(b.AdditionalContexts)...)
 	flag("allow", b.Entitlements...)
 	for _, key := range b.SSH {
-		flag("ssh", strings.TrimSuffix(key.ID+"="+key.Path, "="))
+		flag("ssh", key.ID) // package project has appended the path
 	}
 	for i, ref := range b.Secrets {
 		source := "env=" + secretVariable(i)

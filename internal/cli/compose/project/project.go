@@ -272,7 +272,21 @@ func resolve(p *types.Project, services []string) (*types.Project, error) {
 	if p, err = p.WithServicesEnvironmentResolved(true); err != nil {
 		return nil, err
 	}
+	for _, s := range p.Services {
+		if s.Build != nil {
+			joinSSHKeys(s.Build.SSH)
+		}
+	}
 	return p, p.CheckContainerNameUnicity()
+}
+
+// joinSSHKeys moves each key's path into its ID, as ID=PATH, and sorts the keys. compose-go writes a key with a path as invalid JSON,
+// and as YAML that it cannot load.
+func joinSSHKeys(keys types.SSHConfig) {
+	for i, key := range keys {
+		keys[i] = types.SSHKey{ID: strings.TrimSuffix(key.ID+"="+key.Path, "=")}
+	}
+	slices.SortFunc(keys, func(a, b types.SSHKey) int { return cmp.Compare(a.ID, b.ID) })
 }
 
 // Config returns the output of `compose config` in the format "yaml" or "json": the named services with their

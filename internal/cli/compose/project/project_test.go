@@ -141,3 +141,15 @@ secrets: {s: {file: ./secret}}`,
 		t.Error(diff)
 	}
 }
+
+func TestConfigWithSSHKeyCanBeLoaded(t *testing.T) {
+	file := "services: {a: {build: {context: ., ssh: [git=/keys/git, default]}}}"
+	for _, format := range []string{"json", "yaml", "json"} {
+		enter(t, map[string]string{"compose.yaml": file})
+		text, err := load(t, Options{}).Config(format)
+		file = string(text)
+		if err != nil || !strings.Contains(file, "git=/keys/git") {
+			t.Fatalf("%s: got %s, %v; want the key with its path", format, file, err)
+		}
+	}
+}
