@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
@@ -94,6 +95,10 @@ func (c *composeCommands) exec() *cobra.Command {
 		if errors.Is(err, apierr.ErrInternal) && apierr.HasField(err) { // the node blames the command
 			fmt.Fprintln(c.ErrOut, apierr.StatusOf(err).Details.Causes[0].Message)
 			return exitWith(exitNoCommand)
+		}
+		notRunning := func(v apierr.Violation) bool { return v.Type == "CONTAINER_NOT_RUNNING" }
+		if errors.Is(err, apierr.ErrNotFound) || slices.ContainsFunc(apierr.Violations(err), notRunning) { // the node knows it first
+			return p.ErrExited(args[0])
 		}
 		return cmp.Or(err, exitWith(code))
 	})

@@ -70,11 +70,16 @@ type Store struct {
 
 	mu      sync.Mutex
 	entries []entry // the oldest first
+	// leaving has the namespaces' UIDs of the directories between Ended and Keep. Their pods leave the API at any time in between.
+	leaving map[string]string
+
+	// moving keeps Keep from renaming a directory that a reader has listed. It is locked before mu.
+	moving sync.RWMutex
 }
 
 // Open returns the store with the logs that an earlier noded has kept.
 func Open(cfg Config) *Store {
-	s := &Store{cfg: cfg, dir: filepath.Join(cfg.LogDir, storeDir), due: wake.New(), opened: time.Now()}
+	s := &Store{cfg: cfg, dir: filepath.Join(cfg.LogDir, storeDir), due: wake.New(), opened: time.Now(), leaving: map[string]string{}}
 	s.warn("read the logs of ended pods failed", s.load())
 	return s
 }
@@ -160,6 +165,9 @@ func (s *Store) Keep(dir string) {
 	if s.cfg.Size > 0 {
 		s.warn("keep the logs of an ended pod failed", s.keep(dir))
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.leaving, dir)
 }
 
 func (s *Store) keep(dir string) error {
@@ -176,6 +184,8 @@ func (s *Store) keep(dir string) error {
 	if size > s.cfg.Size/2 {
 		return fmt.Errorf("the logs of pod %s take %d bytes, more than half of ended-logs-size", r.Name, size)
 	}
+	s.moving.Lock()
+	defer s.moving.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := entry{stored: s.clock(), size: size, namespace: r.NamespaceUID, workload: r.workloadHash(), uid: r.UID}

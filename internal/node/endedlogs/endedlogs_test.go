@@ -358,3 +358,18 @@ func TestLogPath(t *testing.T) {
 		}
 	})
 }
+
+func TestPodIsListedBeforeItsLogsHaveMoved(t *testing.T) {
+	inBed(t, 1024*kib, func(b *bed) {
+		pod := podOf("a", "p")
+		dir := b.started(pod, 1, "app/0.log")
+		b.Ended(dir, pod, &pod.Status, true)
+		if own, other := b.list("a", nil).GetPods(), b.list("b", nil).GetPods(); len(own) != 1 || len(other) > 0 {
+			t.Errorf("its namespace lists %v, and another %v; want the pod only in its own", own, other)
+		}
+		b.Keep(dir)
+		if len(b.leaving) > 0 {
+			t.Errorf("after Keep, the store remembers %v", b.leaving)
+		}
+	})
+}

@@ -27,6 +27,8 @@ func (s *Store) List(r *internalv1.NodeListEndedPodsRequest, undeleted []string)
 	if err != nil {
 		return nil, apierr.BadField("label_selector", "%w", err)
 	}
+	s.moving.RLock()
+	defer s.moving.RUnlock()
 	var pods []*wherryv1.EndedPod
 	seen := map[string]bool{} // a pod may be deleted meanwhile
 	for _, dir := range s.dirs(r.GetNamespaceUid(), "", undeleted) {
@@ -49,11 +51,18 @@ func (s *Store) List(r *internalv1.NodeListEndedPodsRequest, undeleted []string)
 	}, nil
 }
 
-// dirs returns undeleted, and then the store's directories of a namespace with the newest first. uid selects a
+// dirs returns undeleted and s.leaving, and then the store's directories of a namespace with the newest first. uid selects a
 // pod of the store, unless it is empty.
 func (s *Store) dirs(namespace, uid string, undeleted []string) []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	dirs := slices.Clone(undeleted)
-	for _, e := range slices.Backward(s.snapshot()) {
+	for dir, owner := range s.leaving {
+		if owner == namespace {
+			dirs = append(dirs, dir)
+		}
+	}
+	for _, e := range slices.Backward(s.entries) {
 		selected := uid == "" || e.uid == uid
 		if e.namespace == namespace && selected {
 			dirs = append(dirs, s.path(e))
@@ -122,6 +131,8 @@ func runsIn(dir string) []run {
 // LogPath returns the file of the log that a request names. undeleted is as for List. The pod must have the
 // request's name, for which the user is authorized.
 func (s *Store) LogPath(r *internalv1.NodeEndedLogsRequest, undeleted []string) (string, error) {
+	s.moving.RLock()
+	defer s.moving.RUnlock()
 	want := r.GetRequest()
 	for _, dir := range s.dirs(r.GetNamespaceUid(), r.GetPodUid(), undeleted) {
 		rec, err := readRecord(dir)

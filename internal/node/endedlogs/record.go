@@ -97,6 +97,10 @@ func (s *Store) Ended(dir string, pod *corev1.Pod, status *corev1.PodStatus, isD
 		}
 	}
 	s.write(dir, r)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.leaving[dir] = r.NamespaceUID
 }
 
 // recordOf returns the record in a directory, or else a new record. It returns nil if the pod's logs will not be kept.

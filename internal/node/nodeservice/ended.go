@@ -2,9 +2,11 @@ package nodeservice
 
 import (
 	"context"
+	"errors"
 
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 )
@@ -16,6 +18,14 @@ func (s Streams) ListEndedPods(_ context.Context, r *internalv1.NodeListEndedPod
 
 // EndedLogs implements internalv1.NodeServer.
 func (s Streams) EndedLogs(r *internalv1.NodeEndedLogsRequest, stream internalv1.Node_EndedLogsServer) error {
+	err := s.sendEndedLog(r, stream)
+	if errors.Is(err, apierr.ErrNotFound) { // the logs of a pod move once, when it is deleted
+		return s.sendEndedLog(r, stream)
+	}
+	return err
+}
+
+func (s Streams) sendEndedLog(r *internalv1.NodeEndedLogsRequest, stream internalv1.Node_EndedLogsServer) error {
 	path, err := s.Ended.LogPath(r, s.undeleted(r.GetRequest().GetNamespace()))
 	if err != nil {
 		return err

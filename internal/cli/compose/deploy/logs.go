@@ -11,6 +11,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/filter"
@@ -65,6 +66,18 @@ func (c instance) runID() string {
 	return cmp.Or(c.status.ContainerID, string(c.pod.UID)+c.Container)
 }
 
+// dropLeavingPods forgets the pods that `stop` has just ended, and returns their UIDs. They may leave the API before their logs
+// are requested, so logReader.copyStopped has to read these logs.
+func (s *state) dropLeavingPods() map[types.UID]bool {
+	leaving := map[types.UID]bool{}
+	for _, pod := range s.pods {
+		isStopped := slices.ContainsFunc(s.workloads, func(w *workload) bool { return w.stopped && w.controls(pod) })
+		leaving[pod.UID] = isStopped && podstate.Done(pod) && pod.DeletionTimestamp != nil
+	}
+	s.pods = filter.Slice(s.pods, func(pod *corev1.Pod) bool { return !leaving[pod.UID] })
+	return leaving
+}
+
 // Logs prints the logs of the services' containers.
 func (p *Project) Logs(ctx context.Context, o LogOptions) error {
 	s, err := p.store.readWorkloads(ctx)
@@ -72,6 +85,7 @@ func (p *Project) Logs(ctx context.Context, o LogOptions) error {
 		return err
 	}
 	o = o.withEarlierRuns()
+	s.dropLeavingPods()
 	failed := p.logs.copyStopped(ctx, s, o)
 	for _, c := range filter.Slice(started(s.workloads, s.pods), o.selects) {
 		failed = errors.Join(failed, p.logs.copyLog(ctx, c, o, false, o.prefix(s.workloads, c)))
@@ -134,13 +148,16 @@ func (p *Project) Follow(ctx context.Context, o LogOptions, abort func(Exit) boo
 	copied := map[string]chan struct{}{} // by run
 	reported := map[string]bool{}
 	options := o
+	var shown map[types.UID]bool
 	if len(o.Started) == 0 { // `up` shows only the present run
 		options = o.withEarlierRuns()
+		shown = s.dropLeavingPods()
 		if err := p.logs.copyStopped(ctx, s, options); err != nil {
 			return nil, err
 		}
 	}
 	err = p.watcher.watch(ctx, func(pods []*corev1.Pod) (bool, error) {
+		pods = filter.Slice(pods, func(pod *corev1.Pod) bool { return !shown[pod.UID] })
 		for _, c := range started(s.workloads, pods) {
 			id := c.runID()
 			if copied[id] == nil && o.selects(c) {

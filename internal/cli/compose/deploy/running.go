@@ -9,6 +9,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
 // RunningContainer is a container in which commands can run.
@@ -32,21 +33,33 @@ func (p *Project) Running(ctx context.Context, name string, index int) ([]Runnin
 		return nil, err
 	}
 	var all []RunningContainer
+	restarts := false
 	if w, service := find(s.workloads, name); w != nil {
 		for _, c := range instances(w, service, s.pods) {
 			selected := index == 0 || c.index == index
 			if selected && c.status.State.Running != nil {
 				all = append(all, runningContainer(c))
 			}
+			if selected && c.exit() != nil && !c.isOver() && !w.stopped {
+				restarts = true
+			}
 		}
 	}
 	switch {
 	case len(all) > 0:
 		return all, nil
+	case restarts:
+		return nil, p.ErrExited(name)
 	case index > 1:
 		return nil, fmt.Errorf("service %q is not running container #%d", name, index)
 	}
-	return nil, fmt.Errorf("service %q is not running", name)
+	return nil, fmt.Errorf("service %q is not running: `%s ps -a` shows its state", name, p.scope.command)
+}
+
+// ErrExited returns the error for a command in a container that has just exited, and may be restarted.
+func (p *Project) ErrExited(service string) error {
+	return fmt.Errorf("service %q is not running: its container has exited; try again after its restart, or see why by `%s logs %s`",
+		service, p.scope.command, translate.ShellLine(service))
 }
 
 func runningContainer(c instance) RunningContainer {

@@ -2,6 +2,8 @@ package deploy
 
 import (
 	"context"
+	"encoding/json"
+	"io"
 	"slices"
 	"testing"
 
@@ -31,4 +33,14 @@ func TestReplicasAreOrderedByAddress(t *testing.T) {
 	if want := []string{"10.0.0.9", "10.0.0.10", ""}; !slices.Equal(addresses, want) {
 		t.Errorf("got %q, want %q", addresses, want)
 	}
+}
+
+func TestExecAfterACrashSaysWhatToDo(t *testing.T) {
+	w := newFixture(t)
+	w.up(database("data:/data"), UpOptions{})
+	w.exits["db"] = 3
+	w.passTime(json.NewEncoder(io.Discard))
+	w.takeLog()
+	_, err := w.project().Running(t.Context(), "db", 1)
+	w.refused(err, "try again after its restart", "`wherry compose -p shop logs db`")
 }
