@@ -103,4 +103,19 @@ services:
 	wiki.Do(`wherry -n wiki expose deployment plain --port=8000 --name all --selector=compose.wherry.dev/project=wiki
 		wherry -n wiki create ingress all --rule='all.home.arpa/*=all:8000'`)
 	wiki.Await("wherry why -n wiki ingress/all || true", "wiki/network-default keeps the ingress from reaching port 8000")
+
+	t.Log("a route of the Gateway API")
+	b.Wherry("", "ingress", "install-gateway-api", "--timeout=10m")
+	b.Wherry(`
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: home}
+spec: {gatewayClassName: wherry, listeners: [{name: http, protocol: HTTP, port: 8088}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: plain}
+spec: {parentRefs: [{name: home}], hostnames: [route.home.arpa], rules: [{backendRefs: [{name: plain, port: 8000}]}]}`,
+		"-n", "wiki", "apply", "-f", "-")
+	awaitPage(b, "http://route.home.arpa:8088/", "", "200  hello")
 }
