@@ -103,6 +103,15 @@ volumes: {rows: {}}`)
 		t.Errorf("with --no-restore-point, up prints\n%s", out)
 	}
 	p.runs("three on one two three", "db", "app")
+
+	t.Log("a failed update of a renamed service")
+	p.release("bad")
+	out = p.plainly("sed -i s/db/sql/ compose.yaml; ! compose up -d --pull always --remove-orphans", "Restore point", "has not come up")
+	p.plainly("! compose restore --to before-update --yes", "sql has taken over the data of db")
+	p.plainly(regexp.MustCompile(`wherry compose .* restore --to \w+`).FindString(out)+" --yes", "The restore is complete")
+	p.plainly("! compose up -d", "pass --remove-orphans")
+	p.Do("sed -i s/sql/db/ compose.yaml")
+	p.runs("three on one two three", "db", "app")
 }
 
 // TestComposeFollowsTag rolls two services back by themselves. Only the service that no client can reach gets its data back.

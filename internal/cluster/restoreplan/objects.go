@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
@@ -179,6 +180,9 @@ func planCreation(ctx context.Context, p *planner, o savedobjects.Object) error 
 		if err := checkSameKind(p, o); err != nil || savedobjects.HasEnded(o.Saved) {
 			return err
 		}
+		if err := checkSameName(p, o); err != nil {
+			return err
+		}
 		p.future.planned[o.Key()] = obj
 	}
 	p.plan.Create = append(p.plan.Create, ref)
@@ -194,6 +198,27 @@ func checkSameKind(p *planner, o savedobjects.Object) error {
 	}
 	return transfers.Refuse(transfers.InUse, "the key restart of service %s has changed since the point: run `wherry compose down %[1]s`, "+
 		"which keeps its data, and repeat this command", name)
+}
+
+// checkSameName refuses to create a Compose service that seems to have been renamed. Both versions would run on the restored data.
+func checkSameName(p *planner, o savedobjects.Object) error {
+	if !savedobjects.IsService(o.Saved) || !p.forNamespace() {
+		return nil
+	}
+	for _, w := range filter.Slice(p.workloads(), savedobjects.IsService) {
+		isSaved := func(s savedobjects.Object) bool {
+			return savedobjects.IsService(s.Saved) && s.Saved.GetName() == w.GetName()
+		}
+		isShared := func(c points.Copy) bool {
+			return savedobjects.Writes(w, c.Name()) && savedobjects.Writes(o.Saved, c.Name())
+		}
+		if slices.ContainsFunc(p.saved, isSaved) || !slices.ContainsFunc(p.copies, isShared) {
+			continue
+		}
+		return transfers.Refuse(transfers.InUse, "service %s has taken over the data of %s since the point: remove it by "+
+			"`wherry compose down SERVICE`, which keeps the data, and repeat this command", w.GetName(), o.Saved.GetName())
+	}
+	return nil
 }
 
 // retainedVolume returns the volume to which a claim without a copy returns, or "" if the claim begins empty.

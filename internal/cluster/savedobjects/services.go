@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/projects"
+	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // stoppedForPoint marks the saved copy of a Compose service that was stopped only for its restore point. No live object has it.
@@ -33,6 +34,25 @@ func IsService(obj api.Object) bool {
 func IsServiceJob(obj api.Object) bool {
 	_, isJob := obj.(*batchv1.Job)
 	return isJob && IsService(obj)
+}
+
+// WrittenClaims returns the claims to which a Compose service can write.
+func WrittenClaims(service api.Object) (names []string) {
+	spec := &TemplateOf(service).Spec
+	for _, v := range spec.Volumes {
+		if c := v.PersistentVolumeClaim; c != nil && !c.ReadOnly && podspec.MountsWritable(spec, v.Name) {
+			names = append(names, c.ClaimName)
+		}
+	}
+	return names
+}
+
+// Writes reports whether a Compose service can write to a claim, or to a directory with the name NODE:PATH.
+func Writes(service api.Object, data string) bool {
+	if d, isDirectory := hostdirs.Parse(data); isDirectory {
+		return hostdirs.Writes(&TemplateOf(service).Spec, d.Path)
+	}
+	return slices.Contains(WrittenClaims(service), data)
 }
 
 // HasEnded reports whether an object is a Job that has completed or failed.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -27,7 +28,7 @@ import (
 // planTimeout limits a plan, for which a node measures the directories.
 const planTimeout = 15 * time.Minute
 
-// Plan says what a point has. It has the data of the updated services, and of all services on which they depend: an application
+// Plan says what a point has. It has the data of the updated services, and of all services that they use: an application
 // migrates its database too.
 type Plan struct {
 	// Updated has the names of the workloads that get other images, as far as data are at stake.
@@ -72,6 +73,10 @@ func (m Maker) Plan(ctx context.Context, namespace string, versions map[string]s
 		return nil, err
 	}
 	p := &Plan{namespace: namespace, namespaceUID: l.NamespaceUID}
+	for _, s := range all {
+		s.unwanted = s.removed && versions[s.GetName()] == ""
+		s.mentioned = s.mentionedHosts()
+	}
 	updated := filter.Slice(all, func(s *service) bool {
 		next, given := versions[s.GetName()]
 		return given && next != projects.VersionOf(s.template())
@@ -88,7 +93,9 @@ func (m Maker) Plan(ctx context.Context, namespace string, versions map[string]s
 			p.Updated = append(p.Updated, s.GetName())
 		}
 	}
-	p.members = filter.Slice(all, func(s *service) bool { return slices.Contains(p.members, s) || p.isWriter(s) })
+	// A restore creates the missing members, and must not bring back a service that was renamed long ago.
+	p.members = filter.Slice(all, func(s *service) bool { return slices.Contains(p.members, s) || p.isWriter(s) && !s.unwanted })
+	p.warnOfUnrelated(all)
 	for _, s := range filter.Slice(p.members, p.mustStop) {
 		p.Stops = append(p.Stops, s.Object)
 	}
@@ -102,10 +109,25 @@ func (m Maker) Plan(ctx context.Context, namespace string, versions map[string]s
 	return p, nil
 }
 
+// warnOfUnrelated names the services with data that have no known relation to the members. A configuration file may still name one.
+func (p *Plan) warnOfUnrelated(all []*service) {
+	var names []string
+	for _, s := range all {
+		hasData := len(s.claims())+len(hostdirs.Written(&s.template().Spec)) > 0
+		isRelated := slices.Contains(p.members, s) || slices.ContainsFunc(p.members, s.uses)
+		if hasData && !isRelated && !s.unwanted {
+			names = append(names, s.GetName())
+		}
+	}
+	if len(names) > 0 && len(p.members) > 0 {
+		p.leaveOut("the data of "+strings.Join(names, ", "), "no updated service names them in `depends_on`, `environment` or `command`")
+	}
+}
+
 func withDependencies(all []*service, first ...*service) []*service {
 	found := slices.Clone(first)
 	for i := 0; i < len(found); i++ { // the list grows
-		found = append(found, filter.Slice(all, func(s *service) bool { return found[i].dependsOn(s) && !slices.Contains(found, s) })...)
+		found = append(found, filter.Slice(all, func(s *service) bool { return found[i].uses(s) && !slices.Contains(found, s) })...)
 	}
 	return found
 }

@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
+	"regexp"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -32,6 +34,10 @@ type service struct {
 	// support has the other objects that the workload needs. removed means that it no longer exists.
 	support []api.Object
 	removed bool
+	// unwanted means that it is removed, and that the update does not create it again. Its file may no longer have it.
+	unwanted bool
+	// mentioned is the result of mentionedHosts.
+	mentioned map[string]bool
 }
 
 // description is the part of projects.ServicesAnnotation that a point depends on.
@@ -48,6 +54,62 @@ func (s *service) description() description {
 
 func (s *service) template() *corev1.PodTemplateSpec { return savedobjects.TemplateOf(s.Object) }
 
+// uses reports whether the service depends on another, or has one of its host names in a variable or an argument.
+func (s *service) uses(other *service) bool {
+	if s.dependsOn(other) {
+		return true
+	}
+	return !other.unwanted && slices.ContainsFunc(other.hostNames(), func(name string) bool { return s.mentioned[name] })
+}
+
+// hostNames returns the names by which other services reach the service.
+func (s *service) hostNames() []string {
+	names := []string{s.GetName()}
+	for _, obj := range s.support {
+		if svc, isService := obj.(*corev1.Service); isService {
+			for _, network := range projects.MembershipsOf(svc) {
+				names = append(names, network.Names...)
+			}
+		}
+	}
+	return names
+}
+
+// hostOrPath matches a word, or an element of a path with its slash. After the two slashes of a URL, it matches the host alone.
+var hostOrPath = regexp.MustCompile(`//|/?[-\w.]+`)
+
+// mentionedHosts returns the words in the service's variables and arguments that could be host names.
+func (s *service) mentionedHosts() map[string]bool {
+	var texts, secrets []string
+	spec := &s.template().Spec
+	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
+		texts = slices.Concat(texts, c.Command, c.Args)
+		for _, v := range c.Env {
+			texts = append(texts, v.Value)
+			if v.ValueFrom != nil && v.ValueFrom.SecretKeyRef != nil {
+				secrets = append(secrets, v.ValueFrom.SecretKeyRef.Name)
+			}
+		}
+		for _, from := range c.EnvFrom {
+			if from.SecretRef != nil {
+				secrets = append(secrets, from.SecretRef.Name)
+			}
+		}
+	}
+	for _, obj := range s.support {
+		if secret, isSecret := obj.(*corev1.Secret); isSecret && slices.Contains(secrets, secret.Name) {
+			for _, value := range secret.Data {
+				texts = append(texts, string(value))
+			}
+		}
+	}
+	words := map[string]bool{}
+	for _, word := range hostOrPath.FindAllString(strings.ToLower(strings.Join(texts, " ")), -1) {
+		words[word] = true
+	}
+	return words
+}
+
 func (s *service) dependsOn(other *service) bool {
 	offered := projects.ServicesOf(other.GetAnnotations())
 	for _, d := range s.description().DependsOn {
@@ -58,16 +120,7 @@ func (s *service) dependsOn(other *service) bool {
 	return false
 }
 
-// claims returns the claims to which the service can write.
-func (s *service) claims() (names []string) {
-	spec := &s.template().Spec
-	for _, v := range spec.Volumes {
-		if c := v.PersistentVolumeClaim; c != nil && !c.ReadOnly && podspec.MountsWritable(spec, v.Name) {
-			names = append(names, c.ClaimName)
-		}
-	}
-	return names
-}
+func (s *service) claims() []string { return savedobjects.WrittenClaims(s.Object) }
 
 // isOutdated reports whether a hold keeps the service's images from starting on one of its claims.
 func (s *service) isOutdated(snap *store.Snapshot) bool {

@@ -243,3 +243,34 @@ func TestPointHasNoObjectsThatAreOlderThanItsData(t *testing.T) {
 		}
 	})
 }
+
+func TestPointHasTheDatabaseThatAVariableNames(t *testing.T) {
+	for value, want := range map[string]bool{"db": true, "DB:5432": true, "sql://u:p@db/x": true, "sql://db": true, "/var/db": false} {
+		inProject(t, func(p *project) {
+			variables := &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "variables"}}
+			p.put(&corev1.Secret{
+				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: variables.Name, Labels: inShop},
+				Data:       map[string][]byte{"DATABASE": []byte(value)},
+			})
+			app := stoppedService("app", "/srv/app", "")
+			app.Spec.Template.Spec.Containers[0].EnvFrom = []corev1.EnvFromSource{{SecretRef: variables}}
+			p.put(app)
+			plan := p.planFor("app")
+			warns := strings.Contains(fmt.Sprint(plan.Warnings), "the data of db")
+			if slices.Contains(plan.Data(), "/srv/db") != want || warns == want {
+				p.Errorf("%s: got the data %q and the warnings %q, want db among the data: %t", value, plan.Data(), plan.Warnings, want)
+			}
+		})
+	}
+}
+
+func TestPointLacksAServiceThatHasLeftTheFile(t *testing.T) {
+	inProject(t, func(p *project) {
+		if err := Remember(p.Context(), p.Store, "shop"); err != nil {
+			p.Fatal(err)
+		}
+		p.commit(store.Change{Op: store.Delete, Key: api.Key{Resource: "deployments.apps", Namespace: "shop", Name: "db"}})
+		p.put(stoppedService("sql", "/srv/db", ""))
+		p.expect("objects", namesOf(p.planFor("sql").objects()), "sql=2")
+	})
+}

@@ -344,7 +344,8 @@ func (p *dataPlan) checkOrphans(m mount) {
 	}
 	for _, orphan := range orphansOf(p.changes.retained, p.known()) {
 		shares := func(old mount) bool { return orphan.has(old.Service) && !old.ReadOnly && old.source() == m.source() }
-		if slices.ContainsFunc(p.record.Mounts, shares) {
+		wasRestored := !p.record.hasMountsOf(orphan) && orphan.hasDataOf(m) // a restore does not change the record
+		if wasRestored || slices.ContainsFunc(p.record.Mounts, shares) {
 			p.found.refuse("service %s would write to %s beside %s, which the file no longer has: pass --remove-orphans",
 				m.Service, m.source(), orphan.Services[0].Name)
 		}

@@ -34,6 +34,8 @@ type fixture struct {
 	// pointErr fails the making of a restore point, and points counts the points.
 	pointErr error
 	points   int
+	// remembered means that the server knows the service db from before `down`.
+	remembered bool
 }
 
 func nodeManifest(name, annotations string) string {

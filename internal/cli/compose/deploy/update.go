@@ -40,6 +40,8 @@ type unconfirmed struct {
 	Earlier string `json:"earlier,omitempty"`
 	// ByRun means that Run has made the point. The new version may have changed the data, although no workload has it.
 	ByRun bool `json:"byRun,omitempty"`
+	// Renamed has the updated services that the point has under other names. They must go before it returns.
+	Renamed []string `json:"renamed,omitempty"`
 }
 
 // covers reports whether a workload has the images of the update, which may be nil.
@@ -63,6 +65,8 @@ type updatePlan struct {
 	// versions has the images of the workloads that are new, or get other images. point is the server's plan for them, or nil.
 	versions map[string]string
 	point    *wherryv1.CreateUpdatePointResponse
+	// renamed has the workloads that versions and point name by their former names.
+	renamed map[string]*workload
 }
 
 // decide asks the server whether the update needs a restore point. It changes nothing.
@@ -75,8 +79,17 @@ func (p *updatePlan) decide(ctx context.Context) (err error) {
 		return err
 	}
 	p.versions = map[string]string{}
+	p.renamed = map[string]*workload{}
 	for _, w := range slices.Concat(p.changes.wanted, templates) { // the latter for a one-off pod
 		version := projects.VersionOf(&w.template)
+		formerNames := p.changes.formerNames(w)
+		for _, name := range formerNames {
+			p.renamed[name] = w
+			p.versions[name] = version
+		}
+		if len(formerNames) > 0 {
+			continue
+		}
 		if live := p.changes.predecessor(w); live == nil || projects.VersionOf(&live.template) != version {
 			p.versions[w.GetName()] = version
 		}
@@ -159,9 +172,15 @@ func (p *updatePlan) noteUpdate(point string) {
 	next.ByRun = p.oneOff != ""
 	if former := p.record.Update; former != nil {
 		maps.Copy(next.Versions, former.Versions)
+		next.Renamed = former.Renamed
 	}
 	for _, name := range p.point.GetUpdatedWorkloads() {
-		next.Versions[name] = p.versions[name]
+		version := p.versions[name]
+		if w := p.renamed[name]; w != nil {
+			name = w.GetName()
+			next.Renamed = unique(append(next.Renamed, w.Services[0].Name))
+		}
+		next.Versions[name] = version
 	}
 	p.record.Update = next
 }
@@ -258,10 +277,16 @@ func (p *updatePlan) withWayBack(err error) error {
 	if len(p.awaited()) == 0 {
 		return err
 	}
-	command := func(point string) string {
-		return oneLine(p.scope.command + " restore --to " + translate.ShellLine(point))
-	}
 	u := p.record.Update
+	down := ""
+	for _, w := range p.awaited() { // the names come from the file, because an editor of the namespace can write the record
+		if w.has(u.Renamed...) {
+			down += p.scope.command + " down " + translate.ShellLine(w.Services[0].Name) + " && "
+		}
+	}
+	command := func(point string) string {
+		return oneLine(down + p.scope.command + " restore --to " + translate.ShellLine(point))
+	}
 	text := "To return to the images and data from before the update, run:\n  " + command(u.Point)
 	if u.Earlier != "" {
 		text += "\nAn earlier update had not come up either. To return to the time before that update, run:\n  " + command(u.Earlier)

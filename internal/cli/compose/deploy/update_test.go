@@ -15,7 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/projects"
 )
 
-// fakeHistory makes a point if the live Deployment db gets other images.
+// fakeHistory makes a point if the Deployment db, live or remembered, gets other images.
 type fakeHistory struct {
 	wherryv1.HistoryClient
 	w *fixture
@@ -33,7 +33,7 @@ func (h fakeHistory) CreateUpdatePoint(
 	w := h.w
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if r.GetVersions()["db"] == "" || w.objects["deployments/shop/db"] == nil {
+	if r.GetVersions()["db"] == "" || w.objects["deployments/shop/db"] == nil && !w.remembered {
 		return &wherryv1.CreateUpdatePointResponse{}, nil
 	}
 	resp := &wherryv1.CreateUpdatePointResponse{UpdatedWorkloads: []string{"db"}, StoppedWorkloads: []string{"db"}, Data: []string{"data"}}
@@ -178,5 +178,21 @@ func TestRepeatedUpStartsWhatWasStoppedForThePoint(t *testing.T) {
 		w.left = -1
 		w.up(file, UpOptions{Services: []string{"db"}, NoRestorePoint: skips})
 		check(false)
+	}
+}
+
+func TestRenamedServiceGetsAPoint(t *testing.T) {
+	for _, afterDown := range []bool{false, true} {
+		w := newFixture(t)
+		w.up(checkedDatabase, UpOptions{})
+		if afterDown {
+			w.must(w.project().Down(t.Context(), DownOptions{}))
+			w.remembered = true
+		}
+		w.ids["app"] = "2"
+		w.exits["sql"] = 3
+		err := w.tryUp(strings.Replace(checkedDatabase, "{db:", "{sql:", 1), UpOptions{RemoveOrphans: !afterDown})
+		w.inSequence(w.takeLog(), "point", "create deployments/shop/sql")
+		w.refused(err, "wherry compose -p shop down sql && wherry compose -p shop restore --to P1")
 	}
 }
