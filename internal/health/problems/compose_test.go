@@ -44,8 +44,8 @@ func asProject() patch {
 
 var kubernetesWords = regexp.MustCompile(`(?i)\b(pod|deployment|namespace)| (edit|delete) (job|service|ingress)/`)
 
-// aboutDRA matches the cases with ResourceClaims, which no Compose file has.
-var aboutDRA = regexp.MustCompile(`device|ResourceClaim|DRA`)
+// beyondCompose matches the cases that no Compose file and no Compose command can cause.
+var beyondCompose = regexp.MustCompile(`device|ResourceClaim|DRA|^pod of a (StatefulSet|ReplicaSet)|^deletion of a namespace`)
 
 // TestProjectsGetComposeTerms gives a Compose project every fault of testdata/cases.yaml.
 func TestProjectsGetComposeTerms(t *testing.T) {
@@ -53,7 +53,7 @@ func TestProjectsGetComposeTerms(t *testing.T) {
 	for name, fault := range cases() {
 		var shown []string
 		for _, p := range broken(t, asProject(), fault).Problems(Everything, "") {
-			if p.Object.Project == "" || aboutDRA.MatchString(name) {
+			if p.Object.Project == "" || beyondCompose.MatchString(name) {
 				continue
 			}
 			shown = append(shown, formatProblem(p))
@@ -105,7 +105,7 @@ func TestNoFindingOfAProjectHasKubernetesWords(t *testing.T) {
 		delete(fault, "like")
 		for _, f := range broken(t, asProject(), cases()[like], fault).Findings {
 			p := f.describe(Everything)
-			if p.Object.Project == "" || aboutDRA.MatchString(name) {
+			if p.Object.Project == "" || beyondCompose.MatchString(name) {
 				continue
 			}
 			covered[p.Reason] = true
