@@ -52,6 +52,7 @@ func (p *Project) Containers(ctx context.Context, services []string) ([]Containe
 			all := instances(w, service, s.pods)
 			for _, c := range all {
 				row := p.describe(c, time.Now())
+				row.Status += p.watcher.lostNote(ctx, c.pod)
 				if ports := balanced[w.GetName()]; len(ports) > 0 && i == 0 && row.State == "running" {
 					row.Ports = strings.TrimSuffix(strings.Join(ports, ", ")+", "+row.Ports, ", ")
 				}

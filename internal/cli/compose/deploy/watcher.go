@@ -122,7 +122,7 @@ func (w *podWatcher) awaitGone(ctx context.Context, grace *int64, matches func(*
 	return w.watch(ctx, func(pods []*corev1.Pod) (bool, error) {
 		var names []string
 		for _, pod := range filter.Slice(pods, matches) {
-			names = append(names, pod.Name)
+			names = append(names, pod.Name+w.lostNote(ctx, pod))
 			if err := errors.Join(w.shorten(ctx, pod, grace), w.giveUpLost(ctx, pod)); err != nil {
 				return false, err
 			}
@@ -171,13 +171,30 @@ func (w *podWatcher) giveUpLost(ctx context.Context, pod *corev1.Pod) error {
 	if translate.PreferredNode(&pod.Spec) == "" || translate.HasData(&pod.Spec) {
 		return nil
 	}
-	node, err := optional(w.kube.CoreV1().Nodes().Get(ctx, pod.Spec.NodeName, metav1.GetOptions{}))
-	unreachable := func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeUnreachable }
-	if node == nil || err != nil || !slices.ContainsFunc(node.Spec.Taints, unreachable) {
+	if lost, err := w.isLost(ctx, pod.Spec.NodeName); !lost {
 		return err
 	}
 	return unlessGone(w.kube.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
 		GracePeriodSeconds: new(int64(0)),
 		Preconditions:      metav1.NewUIDPreconditions(string(pod.UID)),
 	}))
+}
+
+func (w *podWatcher) isLost(ctx context.Context, name string) (bool, error) {
+	node, err := optional(w.kube.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{}))
+	if node == nil || err != nil {
+		return false, err
+	}
+	return slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeUnreachable }), nil
+}
+
+// lostNote returns a note for the state of a pod whose node is lost, or "". Such a pod keeps the last state that the node has reported.
+func (w *podWatcher) lostNote(ctx context.Context, pod *corev1.Pod) string {
+	if pod.Spec.NodeName == "" || podstate.Ready(pod) || podstate.Done(pod) {
+		return ""
+	}
+	if lost, err := w.isLost(ctx, pod.Spec.NodeName); err != nil || !lost { // no command fails for want of a note
+		return ""
+	}
+	return fmt.Sprintf(" (node %s does not answer: see `wherry status`)", pod.Spec.NodeName)
 }
