@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"slices"
 	"time"
 
@@ -32,6 +33,15 @@ type description struct {
 	// Services has several entries if services share a network.
 	Services  []service    `json:"services"`
 	DependsOn []dependency `json:"dependsOn,omitempty"`
+}
+
+// serviceName is the rule of Compose files.
+var serviceName = regexp.MustCompile(`^[a-zA-Z0-9._-]+$`)
+
+// hasValidServices reports whether a file could have the services. Any editor of the namespace can choose their names, which end up
+// in suggested commands and in the scripts that read `ps`.
+func (d description) hasValidServices() bool {
+	return len(d.Services) > 0 && !slices.ContainsFunc(d.Services, func(s service) bool { return !serviceName.MatchString(s.Name) })
 }
 
 // service is a Compose service, and so a container of a workload.
@@ -103,7 +113,7 @@ func parseWorkload(o *object) (*workload, error) {
 		w.Services = []service{{Name: name, Container: w.template.Spec.Containers[0].Name}}
 		return w, nil
 	}
-	if err := json.Unmarshal([]byte(text), &w.description); err != nil || len(w.Services) == 0 {
+	if err := json.Unmarshal([]byte(text), &w.description); err != nil || !w.hasValidServices() {
 		return nil, fmt.Errorf("the annotation %s is damaged: remove it", projects.ServicesAnnotation)
 	}
 	return w, nil
