@@ -110,7 +110,7 @@ type unpacker struct {
 	archive  *tar.Reader
 	warnings io.Writer
 	root     *os.Root
-	// created has the new directories. They get their attributes last, because they may be read-only.
+	// created has the new directories. They get their final attributes last, because they may be read-only.
 	created []directory
 }
 
@@ -124,13 +124,13 @@ func (u *unpacker) unpackTree(target string, h *tar.Header) error {
 	if err != nil {
 		return err
 	}
-	if isNew {
-		u.created = append(u.created, directory{".", h})
-	}
 	if u.root, err = os.OpenRoot(target); err != nil {
 		return err
 	}
 	defer u.root.Close()
+	if isNew {
+		err = u.prepareDir(".", h)
+	}
 	for ; err == nil; h, err = u.archive.Next() {
 		if err := u.unpackEntry(h); err != nil {
 			return err
@@ -183,10 +183,18 @@ func (u *unpacker) unpackEntry(h *tar.Header) error {
 		return u.unpackFile(name, h)
 	}
 	isNew, err := makeDir(name, u.root.Mkdir, u.root.Lstat)
-	if isNew {
-		u.created = append(u.created, directory{name, h})
+	if err != nil || !isNew {
+		return err
 	}
-	return err
+	return u.prepareDir(name, h)
+}
+
+// prepareDir gives a new directory its attributes, but keeps it writable. If the copy is killed, the next copy leaves them as they are.
+func (u *unpacker) prepareDir(name string, h *tar.Header) error {
+	u.created = append(u.created, directory{name, h})
+	writable := *h
+	writable.Mode |= 0o700
+	return u.setAttributes(name, &writable)
 }
 
 // unpackFile creates a file or link beside its place, and then renames it.

@@ -67,3 +67,22 @@ func TestFailedCopyLosesNothing(t *testing.T) {
 		})
 	}
 }
+
+func TestInterruptedCopyLeavesReadableDirectories(t *testing.T) {
+	enterTree(t)
+	var archive bytes.Buffer
+	w := tar.NewWriter(&archive)
+	must(t, w.WriteHeader(&tar.Header{Name: "site/", Typeflag: tar.TypeDir, Mode: 0o755}),
+		w.WriteHeader(&tar.Header{Name: "site/sub/", Typeflag: tar.TypeDir, Mode: 0o555}),
+		w.WriteHeader(&tar.Header{Name: "site/sub/file", Size: 10}))
+	if err := (Destination{Path: "dst", Name: "site"}).Unpack(&archive, io.Discard); err == nil {
+		t.Fatal("the copy has succeeded")
+	}
+	for _, dir := range []string{"dst/site", "dst/site/sub"} {
+		info, err := os.Stat(dir)
+		must(t, err)
+		if mode := info.Mode().Perm(); mode != 0o755 {
+			t.Errorf("%s has the mode %o, want 755", dir, mode)
+		}
+	}
+}
