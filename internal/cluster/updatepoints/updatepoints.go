@@ -74,7 +74,7 @@ func ProjectOf(snap *store.Snapshot, namespace string) string {
 	if obj == nil {
 		return ""
 	}
-	return cmp.Or(obj.GetLabels()[projects.ProjectLabel], obj.GetAnnotations()[projects.ProjectLabel])
+	return cmp.Or(obj.GetAnnotations()[projects.ProjectLabel], obj.GetLabels()[projects.ProjectLabel])
 }
 
 func read(snap *store.Snapshot, namespace string) (*Log, error) {
