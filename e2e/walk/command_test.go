@@ -98,7 +98,7 @@ func (u *call) compose(format string, args ...any) result {
 func (u *call) shell(format string, args ...any) result {
 	r := u.within(commandLimit, testbed.Client, fmt.Sprintf(format, args...))
 	offered := false
-	for range 2 { // a restore asks for its point, and then for a confirmation
+	for range 4 { // a restore asks for its point and for a confirmation; the loop that applies may create a claim, and then a volume
 		answer := u.answer(r)
 		if answer == "" {
 			break
@@ -122,6 +122,9 @@ func (u *call) answer(r result) string {
 	}
 	if strings.Contains(r.stderr, "confirm the plan with --yes") {
 		return r.line + " --yes"
+	}
+	if u.app != nil && u.app.reapplied && strings.Contains(r.stderr, "nothing was restored: repeat the command") {
+		return r.line
 	}
 	if isComposeUp(r.line) && strings.Contains(r.stderr, "a way back by --no-restore-point") && !u.isIdeal() {
 		return r.line + " --no-restore-point"
