@@ -112,6 +112,9 @@ func checkPendingClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim) 
 		f.quote(e)
 		f.Advice = "It has no data yet. Correct its manifest. Before you apply that again, delete it"
 		f.Remedy = recreate
+		if isLocalClass(s, c) && waitsForPod(c, class) && !claims.HasSource(c) { // the claim is valid, but no node takes it
+			f.suggest("Remove that cause, or create it anew with a smaller size. To see what takes the space", listAllVolumes())
+		}
 	case waitsForPod(c, class):
 		return
 	default:

@@ -247,6 +247,9 @@ released volume has data:
 claim gets no volume:
   claim: {spec: {volumeName: null}, status: null}
   event: {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, type: Warning, reason: ProvisioningFailed, lastTimestamp: *now, message: too large}
+claim that its class refuses:
+  claim: {spec: {volumeName: null, accessModes: [ReadWriteMany]}, status: null}
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, type: Warning, reason: ProvisioningFailed, lastTimestamp: *now, message: one node only}
 claim names the retained volume of its predecessor:
   claim: {status: null}
   volume: {spec: {persistentVolumeReclaimPolicy: Retain, claimRef: {uid: former}}}
