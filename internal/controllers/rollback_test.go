@@ -525,3 +525,27 @@ func TestOldPodGetsNoNode(t *testing.T) {
 		}
 	})
 }
+
+// TestRestoredRollbackWaitsForAPerson continues from a state that was saved just before the reverts began.
+func TestRestoredRollbackWaitsForAPerson(t *testing.T) {
+	withData(t, func(w *rollbackCluster) {
+		w.begin("bad:2")
+		w.unseen(func() {
+			w.eachRunning(w.write)
+			w.eachRunning(w.remove)
+			r := w.record()
+			r.Update.Phase = rollback.Reverting
+			r.Update.Cause = rollback.Overdue
+			r.Update.Undone = r.Update.To
+			saved := w.workload().DeepCopyObject().(api.Object)
+			saved.GetAnnotations()[rollback.RecordAnnotation] = r.String()
+			must(w.api.As(api.User{Name: rollback.Controller}).Update(w.t.Context(), saved))
+			w.rewound = w.store.Mem().Snapshot().Revision()
+		})
+		w.run(2 * pastDeadline)
+		w.wantPods()
+		w.wantRecord("restored or taken over during the rollback")
+		w.undo()
+		w.want("good:1", rollback.RolledBack, "v1")
+	})
+}

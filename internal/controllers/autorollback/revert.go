@@ -66,6 +66,12 @@ func (p *planner) stepAborting() {
 func (p *planner) stepReverting() {
 	u := p.next.record.Update
 	progress := p.point.stepRestore(u)
+	if len(progress.revert) > 0 && p.seen.rewound > u.Began { // it may have ended long ago, and would now replace newer data
+		progress.revert = nil
+		progress.problem = cmp.Or(progress.problem, fmt.Errorf(
+			"the cluster's state was restored or taken over during the rollback, so the claims may have newer data. "+
+				"To replace them, annotate the workload with %s=%s", rollback.RequestAnnotation, rollback.Request(rollback.Revert, u.ID)))
+	}
 	if progress.failed {
 		u.Since = p.seen.timestamp()
 	}
@@ -123,8 +129,16 @@ func (p *planner) answerRevert(id string) error {
 	if u == nil || u.ID != id {
 		return rollback.ErrNothingToUndo
 	}
-	if err := p.seen.CheckUndo(*r, p.seen.state); err != nil || u.Undoing() {
+	if err := p.seen.CheckUndo(*r, p.seen.state); err != nil {
 		return err
+	}
+	if p.seen.rewound > u.Began { // the request confirms a rollback that was found in a restored state
+		u.Began = p.seen.rewound
+		u.Cause = rollback.Requested
+		u.Problem = ""
+	}
+	if u.Undoing() {
+		return nil
 	}
 	if u == r.Last {
 		p.reopen()
