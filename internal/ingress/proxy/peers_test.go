@@ -144,3 +144,37 @@ func (a answer) pathOrStatus() string {
 	}
 	return a.result()
 }
+
+func TestParametersOnTheSegmentOfARoute(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		shop := b.echo("shop")
+		rest := b.echo("rest")
+		closed := networks("10.0.0.0/8")
+		b.apply(
+			&routing.Route{Path: "/a/shop", Target: shop},
+			&routing.Route{Path: "/a/old(/|$)(.*)", Match: routing.Regexp, Rewrite: "/$2", Target: shop},
+			&routing.Route{Path: "/a/admin", BasicAuth: &routing.BasicAuth{}, Target: shop},
+			&routing.Route{Path: "/a", Target: rest},
+			&routing.Route{Path: "/lan/public", Target: shop},
+			&routing.Route{Path: "/lan/shop", Allow: closed, Target: shop},
+			&routing.Route{Path: "/lan", Allow: closed, Target: rest},
+			&routing.Route{Path: "/hook", Match: routing.Exact, Target: shop},
+		)
+		for _, tt := range []struct{ target, want string }{
+			{"/a/shop;jsessionid=1", "shop/a/shop;jsessionid=1"},
+			{"/a/shop;v=1/cart", "shop/a/shop;v=1/cart"},
+			{"/a/old;v=1/cart", "shop/cart"},
+			{"/a;jsessionid=1", "rest/a;jsessionid=1"},
+			{"/a/admin;x", "400"},
+			{"/a/shop/..;/admin", "400"},
+			{"/a/shop;%2F..%2Fadmin", "400"},
+			{"/lan/public;x", "400"},
+			{"/lan/shop;x", "403"},
+			{"/lan;x", "403"},
+			{"/hook;x", "404"},
+		} {
+			a := b.target(tt.target, "a.test")
+			equal(t, tt.target, a.result()+a.seen.URI, tt.want)
+		}
+	})
+}

@@ -54,7 +54,11 @@ func (s *selection) groups() ([]string, error) {
 	if strings.Contains(s.req.path.Decoded, "\n") { // (.*) would end there, and name another resource
 		return nil, errGroup
 	}
-	return s.route.regexp.FindStringSubmatch(s.req.path.Decoded), nil
+	if groups := s.route.regexp.FindStringSubmatch(s.req.path.Decoded); groups != nil {
+		return groups, nil
+	}
+	bare, _ := s.req.path.WithoutParameters() // by which the route was chosen
+	return s.route.regexp.FindStringSubmatch(bare), nil
 }
 
 // withSentQuery appends the request's query to the query of a rewrite. As in nginx, a question mark at the end of the

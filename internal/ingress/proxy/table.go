@@ -203,6 +203,13 @@ func (r *route) protects() bool {
 	return len(r.Allow)+len(r.Deny) > 0 || r.BasicAuth != nil || r.ExternalAuth != nil || r.unavailable != "" || r.Invalid != ""
 }
 
+// protectsLike reports whether two routes admit the same clients.
+func (r *route) protectsLike(other *route) bool {
+	sameState := r.unavailable == other.unavailable && r.Invalid == other.Invalid
+	sameLists := slices.Equal(r.Allow, other.Allow) && slices.Equal(r.Deny, other.Deny)
+	return sameState && sameLists && reflect.DeepEqual(r.BasicAuth, other.BasicAuth) && reflect.DeepEqual(r.ExternalAuth, other.ExternalAuth)
+}
+
 // allows reports whether a client passes the route's source ranges. The deny list wins, and an empty allow list admits all.
 func (r *route) allows(client netip.Addr) bool {
 	if contains(r.Deny, client) {
@@ -267,8 +274,16 @@ func (s site) route(path urlpath.Path) (*route, error) {
 // resolve returns the route that match gives for all readings of a path.
 func resolve(path urlpath.Path, match func(reading string) (*route, error)) (*route, error) {
 	r, err := match(path.Decoded)
-	if r == nil {
+	if err != nil {
 		return nil, err
+	}
+	if bare, ok := path.WithoutParameters(); ok {
+		if meant, err := match(bare); err != nil || takesParameters(meant, r) {
+			return meant, err
+		}
+	}
+	if r == nil {
+		return nil, nil
 	}
 	if r.ExternalAuth != nil && path.Irregular() { // the authentication server may have rules for paths, which we cannot see
 		return nil, errAmbiguousPath
@@ -286,6 +301,20 @@ func resolve(path urlpath.Path, match func(reading string) (*route, error)) (*ro
 		}
 	}
 	return r, nil
+}
+
+// takesParameters reports whether the route of /shop gets /shop;jsessionid=1, which literally matches another route. Each may be nil.
+func takesParameters(meant, literal *route) bool {
+	switch {
+	case meant == nil:
+		return false
+	case literal == nil:
+		return meant.Match != routing.Exact // which publishes one path and no other
+	case strings.Contains(literal.path, ";"):
+		return false
+	}
+	// A backend that knows no parameters serves the literal path, so the client must be entitled to both.
+	return meant.protectsLike(literal)
 }
 
 // needsMergedPath reports whether a path with empty segments must not reach the route's backend.

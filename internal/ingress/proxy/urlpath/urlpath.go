@@ -22,6 +22,13 @@ type Path struct {
 // Irregular reports whether a reading has a dot segment, or the path has a line end.
 func (p Path) Irregular() bool { return p.hiddenDots || strings.ContainsAny(p.Decoded, lineEnds) }
 
+// WithoutParameters returns Decoded as a servlet container reads it: /shop for /shop;jsessionid=1. It reports whether that is
+// the path's only other reading.
+func (p Path) WithoutParameters() (string, bool) {
+	bare := dropParameters(p.Decoded)
+	return bare, len(p.Readings) == 1 && p.Readings[0] == bare
+}
+
 var (
 	errSyntax = errors.New("malformed path")
 	errClimbs = errors.New("path has a dot segment that cannot be resolved")
