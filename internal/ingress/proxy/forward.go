@@ -110,12 +110,9 @@ func (f *forwarder) prepare(out *http.Request, target *url.URL) {
 	out.Trailer = nil
 	h := out.Header
 	delete(h, "Expect") // net/http answers it when the body is read
-	if protocol := h.Get("Upgrade"); protocol != "" {
-		passOn := mayUpgrade(protocol) && !isHTTP2(f.sel.protocol()) // HTTP/2 has no Upgrade
-		if !passOn {
-			delete(h, "Upgrade")
-			delete(h, "Connection")
-		}
+	if !f.req.isUpgrade() {
+		delete(h, "Upgrade")
+		delete(h, "Connection")
 	}
 	if f.sel.route.BasicAuth != nil {
 		delete(h, "Authorization")

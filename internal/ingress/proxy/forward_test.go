@@ -423,3 +423,33 @@ func TestRouteTimeouts(t *testing.T) {
 		}
 	})
 }
+
+func TestUpgradeToAPortForHTTP2(t *testing.T) {
+	b := newBed(t)
+	r := rule("/", b.backend("ws", b.endpoint(echoWebSocket)))
+	r.Backends[0].Protocol = routing.GRPC
+	b.serveRules(r)
+	check(t, b.webSocket("ws://a.test/")())
+}
+
+func TestOnlyTheClientSendsAfterAnUpgrade(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		sink := b.backend("sink", b.endpoint(func(w http.ResponseWriter, _ *http.Request) {
+			if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
+				defer conn.Close()
+				_, _ = io.WriteString(conn, "HTTP/1.1 101 \r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
+				_, _ = io.Copy(io.Discard, conn)
+			}
+		}))
+		b.apply(&routing.Route{ReadTimeout: 3 * time.Second, Target: sink})
+		conn := b.open(b.plain)
+		equal(t, "status", conn.ask("GET / HTTP/1.1\nHost: a\nConnection: Upgrade\nUpgrade: tcp\n\n").result(), "101")
+		for range 8 {
+			time.Sleep(time.Second)
+			conn.write("x")
+		}
+		last := time.Now()
+		conn.rest()
+		equal(t, "time from the last byte to the close", time.Since(last), 3*time.Second)
+	})
+}

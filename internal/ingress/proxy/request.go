@@ -136,3 +136,9 @@ func (q *request) withQuery(path string) string {
 func (q *request) isChallenge() bool {
 	return strings.HasPrefix(q.path.Decoded, "/.well-known/acme-challenge/") && !q.path.Irregular()
 }
+
+// isUpgrade reports whether the client asks for a protocol, such as WebSocket, to which the endpoint may switch.
+func (q *request) isUpgrade() bool {
+	protocol := q.in.Header.Get("Upgrade")
+	return protocol != "" && mayUpgrade(protocol)
+}

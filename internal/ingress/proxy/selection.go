@@ -81,15 +81,17 @@ func (s *selection) target() routing.Target {
 	return s.route.Target
 }
 
-// protocol returns the protocol of the request to the endpoint.
+// protocol returns the protocol of the request to the endpoint. An upgrade needs HTTP/1.1.
 func (s *selection) protocol() routing.Protocol {
-	switch {
-	case s.share != nil:
-		return s.share.Protocol
-	case s.route.Protocol != routing.AutoHTTP:
-		return s.route.Protocol
-	case s.req.scheme == "https":
-		return routing.HTTPS
+	p := s.route.Protocol
+	if p == routing.HTTP && s.share != nil {
+		p = s.share.Protocol
 	}
-	return routing.HTTP
+	switch {
+	case p == routing.AutoHTTP && s.req.scheme == "https", p == routing.GRPCS && s.req.isUpgrade():
+		return routing.HTTPS
+	case p == routing.AutoHTTP, p == routing.GRPC && s.req.isUpgrade():
+		return routing.HTTP
+	}
+	return p
 }

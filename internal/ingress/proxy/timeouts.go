@@ -92,8 +92,17 @@ type watchedConn struct {
 	to io.Writer
 }
 
-// Write implements io.Writer.
+// CloseWrite passes on that the client has sent everything.
+func (c watchedConn) CloseWrite() error {
+	if half, ok := c.to.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}
+
+// Write implements io.Writer. As in nginx, traffic in either direction keeps the connection open.
 func (c watchedConn) Write(p []byte) (int, error) {
+	c.t.read.set(true)
 	c.t.send.set(true)
 	defer c.t.send.set(false)
 	return c.to.Write(p)
