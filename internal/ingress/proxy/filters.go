@@ -69,7 +69,7 @@ func (s *selection) location(r *routing.URLRedirect) (string, error) {
 	if host == "" {
 		return "", errHost
 	}
-	path, err := s.changedPath(&r.URLChange)
+	path, suffix, err := s.changedPath(&r.URLChange)
 	if err != nil {
 		return "", err
 	}
@@ -83,7 +83,11 @@ func (s *selection) location(r *routing.URLRedirect) (string, error) {
 	if port != defaultPort(scheme) {
 		host += ":" + port
 	}
-	return scheme + "://" + host + s.req.withQuery(path.Escaped), nil
+	target := path.Escaped
+	if !strings.HasPrefix(suffix, "?") { // as in Envoy, the filter's query replaces the request's
+		target = s.req.withQuery(target)
+	}
+	return scheme + "://" + host + target + suffix, nil
 }
 
 func defaultPort(scheme string) string {
@@ -101,12 +105,13 @@ func (s *selection) listenerPort() string {
 	return s.gateway.number
 }
 
-// changedPath fails if the rest of the request's path could leave the new prefix.
-func (s *selection) changedPath(change *routing.URLChange) (urlpath.Path, error) {
+// changedPath returns the new path, and the query and fragment that the filter appends to it. It fails if the rest of the
+// request's path could leave the new prefix.
+func (s *selection) changedPath(change *routing.URLChange) (changed urlpath.Path, suffix string, err error) {
 	if change.Path == nil {
-		return s.req.path, nil
+		return s.req.path, "", nil
 	}
-	path := *change.Path
+	path, suffix := urlpath.Split(*change.Path)
 	if change.Prefix && s.route.regexp == nil {
 		rest := s.req.path.Escaped // which has the same slashes as the decoded path that was matched
 		for range strings.Count(s.route.path, "/") {
@@ -114,7 +119,8 @@ func (s *selection) changedPath(change *routing.URLChange) (urlpath.Path, error)
 		}
 		path = strings.TrimSuffix(path, "/") + rest
 	}
-	return urlpath.Rewrite("$1", []string{"", path})
+	changed, err = urlpath.Rewrite("$1", []string{"", path})
+	return changed, suffix, err
 }
 
 func (s *selection) filterRequest(out *http.Request) {

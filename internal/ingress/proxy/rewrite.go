@@ -16,10 +16,13 @@ func (s *selection) targetURL() (*url.URL, error) {
 	target := &url.URL{RawQuery: s.req.in.URL.RawQuery, ForceQuery: s.req.in.URL.ForceQuery}
 	for _, f := range s.filters {
 		if f.Rewrite != nil && f.Rewrite.Path != nil {
-			var err error
-			if path, err = s.changedPath(f.Rewrite); err != nil {
+			changed, suffix, err := s.changedPath(f.Rewrite)
+			if err != nil {
 				return nil, err
 			}
+			path = changed
+			query, _, _ := strings.Cut(suffix, "#")
+			target.RawQuery = s.req.withSentQuery(strings.TrimPrefix(query, "?"), query)
 		}
 	}
 	if template := s.route.Rewrite; template != "" {

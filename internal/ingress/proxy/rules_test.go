@@ -183,12 +183,18 @@ func TestRewritesAndRedirects(t *testing.T) {
 		redirect("/same", routing.URLRedirect{URLChange: routing.URLChange{Hostname: "b.test"}}),
 		redirect("/tls", routing.URLRedirect{Scheme: "https"}), redirect("/80", routing.URLRedirect{Port: 80}),
 		redirect("/both", routing.URLRedirect{Scheme: "https", Port: 8443, URLChange: routing.URLChange{Path: new(""), Prefix: true}}),
+		redirect("/query", routing.URLRedirect{Port: 80, URLChange: routing.URLChange{Path: new("/in?to=a b&c=%2F"), Prefix: true}}),
+		redirect("/app", routing.URLRedirect{Port: 80, URLChange: routing.URLChange{Path: new("/web/#/home")}}),
+		rewrite("/feed", "/index.php?page=feed", false),
 		rule("/none"), rewrite("/", "/root", true))
 	for target, want := range map[string]string{
 		"/a/b": "inner/x$1", "/a/%62/c%2Fd?q": "inner/x$1/c%2Fd?q", "/strip": "inner/", "/strip//c/": "inner/c/", "/full/c": "inner/one",
 		"/other": "inner/root/other", "/a/b/c%2F..%2Fd": "400", "/none": "500",
 		"/same?q": "303http://b.test:8000/same?q", "/tls": "303https://a.test/tls", "/80": "303http://a.test/80",
 		"/both//evil.test": "303https://a.test:8443/evil.test",
+		"/query/x%3Fy?q":   "303http://a.test/in/x%3Fy?to=a%20b&c=%2F",
+		"/app?q":           "303http://a.test/web/?q#/home",
+		"/feed?q":          "inner/index.php?page=feed&q",
 	} {
 		a := b.get("http://a.test" + target)
 		got := a.seen.Host + a.seen.URI

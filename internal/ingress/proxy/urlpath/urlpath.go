@@ -99,6 +99,15 @@ func Substitute(text string, groups []string, encode func(string) string) string
 	return string(out)
 }
 
+// Split separates a path from its query and fragment. suffix is empty or begins with ? or #, and is in the form for URLs.
+func Split(target string) (path, suffix string) {
+	end := strings.IndexAny(target, "?#")
+	if end < 0 {
+		return target, ""
+	}
+	return target[:end], escapeExcept(target[end:], "%?#"+delimiters)
+}
+
 // Escape returns a part of a Decoded path in the form for the path of a URL.
 func Escape(part string) string { return escapeExcept(part, "%"+delimiters) }
 
