@@ -1,6 +1,10 @@
 // Command controld is the control plane: it holds the cluster's state, the API,
 // the controllers, the scheduler and the CA. A cluster has one, three or five
 // members, or one member and a standby.
+//
+// Like ingressd, it accepts certificates with a negative serial number, so that a BackendTLSPolicy can pin an appliance.
+//
+//go:debug x509negativeserial=1
 package main
 
 import (

@@ -104,7 +104,8 @@ const (
 // Route says what happens to the requests for a path. The steps are, in this order: Unavailable, Deny and Allow,
 // RedirectToHTTPS, BasicAuth, ExternalAuth, Redirect, MaxBody, Rewrite, and the choice between Backend and Canary.
 //
-// The route of a listener has Filters instead of Redirect and Rewrite, and Backends instead of Target, Canary and Protocol.
+// The route of a listener has Filters instead of Redirect and Rewrite, and Backends instead of Target and Canary. Its Protocol,
+// if set, replaces that of the Backends.
 type Route struct {
 	Source Source `json:"source"`
 	Path   string `json:"path,omitempty"`

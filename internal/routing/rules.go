@@ -87,7 +87,7 @@ type Header struct {
 	Value string `json:"value"`
 }
 
-// URLChange replaces parts of a request's URL. The query stays.
+// URLChange replaces parts of a request's URL. The query stays, unless Path has a query.
 type URLChange struct {
 	// Hostname is empty to keep the host.
 	Hostname string `json:"hostname,omitempty"`

@@ -75,6 +75,7 @@ func (p *Proxy) clientConfig(m connectMethod) (*tls.Config, error) {
 		}
 	}
 	config := verify.Backend(m.policy, own)
+	config.CipherSuites = backendCiphers()
 	if isHTTP2(m.protocol) {
 		config.NextProtos = []string{"h2"}
 	}

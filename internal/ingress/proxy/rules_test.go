@@ -468,3 +468,30 @@ func TestBackendTLS(t *testing.T) {
 	p.apply()
 	equal(t, "changed CA", at(2, "good"), "502")
 }
+
+func TestPinnedCertificate(t *testing.T) {
+	device := issue(t, nil, "nas")
+	named := issue(t, nil, "nas", "other.test")
+	for _, tt := range []struct {
+		name           string
+		served, pinned *tls.Certificate
+		names          []string
+		want           string
+	}{
+		{name: "without subjectAltName", served: device, pinned: device, want: "nas"},
+		{name: "another key", served: issue(t, nil, "nas"), pinned: device, want: "502"},
+		{name: "only signed by the pinned key", served: issue(t, device, "guest"), pinned: device, want: "502"},
+		{name: "for another name", served: named, pinned: named, want: "502"},
+		{name: "the policy demands a name", served: device, pinned: device, names: []string{"nas.test"}, want: "502"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			b := newBed(t)
+			listener := tls.NewListener(b.net.listen(t), &tls.Config{Certificates: []tls.Certificate{*tt.served}})
+			r := rule("/", b.backend("nas", b.serveOn(listener, echo("nas")).Addr))
+			r.Backends[0].Verify = true
+			b.backends["nas"].TLS = &routing.BackendTLS{ServerName: "nas.test", DNSNames: tt.names, CAs: pemOf(tt.pinned)}
+			b.serveRules(r)
+			equal(t, "answer", b.get("http://a.test/").result(), tt.want)
+		})
+	}
+}

@@ -207,7 +207,8 @@ func (r *route) protects() bool {
 func (r *route) protectsLike(other *route) bool {
 	sameState := r.unavailable == other.unavailable && r.Invalid == other.Invalid
 	sameLists := slices.Equal(r.Allow, other.Allow) && slices.Equal(r.Deny, other.Deny)
-	return sameState && sameLists && reflect.DeepEqual(r.BasicAuth, other.BasicAuth) && reflect.DeepEqual(r.ExternalAuth, other.ExternalAuth)
+	sameLogin := reflect.DeepEqual(r.BasicAuth, other.BasicAuth) && reflect.DeepEqual(r.ExternalAuth, other.ExternalAuth)
+	return sameState && sameLists && sameLogin
 }
 
 // allows reports whether a client passes the route's source ranges. The deny list wins, and an empty allow list admits all.

@@ -140,6 +140,9 @@ func appliesToRoute(kind, key string) bool {
 	if kind != routes.HTTP && kind != routes.GRPC { // ingressd sees no requests in a stream
 		return false
 	}
+	if key == nginx+"backend-protocol" {
+		return kind == routes.HTTP
+	}
 	forRequests := []string{nginx + "proxy-body-size", nginx + "force-ssl-redirect", traefik + "router.tls", traefik + "router.entrypoints"}
 	return strings.HasPrefix(key, nginx+"auth-") || key == authForward || slices.Contains(forRequests, key)
 }

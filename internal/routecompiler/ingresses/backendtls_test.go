@@ -1,6 +1,7 @@
 package ingresses
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -79,5 +80,20 @@ func TestBackendTLSPolicyByListener(t *testing.T) {
 				t.Errorf("the policy has the status %q, with the problems %+v; want %q with %d", got, r.Problems, status, problems)
 			}
 		})
+	}
+}
+
+func TestPortForTLSWithoutAPolicy(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.service("a/nas", "ports: [{port: 443, appProtocol: https}]")
+	const rules = "rules: [{backendRefs: [{name: nas, port: 443}]}]"
+	c.apply(appRoute + rules)
+	if got := c.settle().Problems; len(got) != 1 || !strings.Contains(got[0].Message, "add a BackendTLSPolicy") {
+		t.Errorf("the problems are %+v, want one that asks for a policy", got)
+	}
+	c.apply(appRoute + "annotations: {backend-protocol: HTTPS}, " + rules)
+	r := c.settle()
+	if got := r.Config.Hosts[r.Attachments[0].HostKeys[0]].Routes[0].Protocol; got != routing.HTTPS || len(r.Problems) > 0 {
+		t.Errorf("with the annotation, the protocol is %q and the problems are %+v; want HTTPS and none", got, r.Problems)
 	}
 }

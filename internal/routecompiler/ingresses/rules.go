@@ -2,6 +2,7 @@ package ingresses
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -148,6 +149,10 @@ func (b *gatewayBuilder) reference(r *route, ref gatewayv1.BackendObjectReferenc
 		w.Protocol = routing.GRPC
 	}
 	policy := b.model.PolicyFor(key, target.port.Name)
+	if policy == nil && sendsPlainHTTPToTLS(r, target.port) {
+		b.problems.add(r.ingress, reasonBackend, "the port %d of the Service %s expects TLS, and gets plain HTTP; add a BackendTLSPolicy "+
+			"with the server's certificate or its CA", target.port.Port, key.Name)
+	}
 	if policy == nil || r.routeKind == routes.TCP {
 		return w
 	}
@@ -174,4 +179,11 @@ func usesHTTP2(kind string, port corev1.ServicePort) bool {
 	}
 	protocol := strings.ToLower(valueOr(port.AppProtocol, ""))
 	return protocol == "kubernetes.io/h2c" || protocol == "grpc"
+}
+
+// sendsPlainHTTPToTLS reports whether a route cannot work with a Service's port that has no BackendTLSPolicy.
+func sendsPlainHTTPToTLS(r *route, port corev1.ServicePort) bool {
+	_, chosen := r.ingress.Annotations[nginx+"backend-protocol"]
+	expectsTLS := slices.Contains([]string{"https", "kubernetes.io/wss"}, strings.ToLower(valueOr(port.AppProtocol, "")))
+	return r.routeKind == routes.HTTP && expectsTLS && !chosen
 }

@@ -2,8 +2,10 @@
 package verify
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"net/url"
@@ -40,10 +42,17 @@ func check(chain []*x509.Certificate, roots *x509.CertPool, policy *routing.Back
 	for _, c := range chain[1:] {
 		intermediates.AddCert(c)
 	}
-	if _, err := leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates}); err != nil {
-		return err
+	// The handshake has proven that the endpoint has the key of a pinned certificate. Devices seldom renew theirs, or name themselves in it.
+	pinned := isPinned(leaf, policy)
+	if !pinned {
+		if _, err := leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates}); err != nil {
+			return err
+		}
 	}
 	if len(policy.DNSNames)+len(policy.URIs) == 0 {
+		if pinned && len(leaf.DNSNames) == 0 {
+			return nil
+		}
 		return leaf.VerifyHostname(policy.ServerName)
 	}
 	if slices.ContainsFunc(policy.DNSNames, func(name string) bool { return leaf.VerifyHostname(name) == nil }) ||
@@ -51,6 +60,16 @@ func check(chain []*x509.Certificate, roots *x509.CertPool, policy *routing.Back
 		return nil
 	}
 	return fmt.Errorf("the endpoint's certificate has none of the subjectAltNames %q", slices.Concat(policy.DNSNames, policy.URIs))
+}
+
+// isPinned reports whether the policy trusts the endpoint's certificate itself.
+func isPinned(leaf *x509.Certificate, policy *routing.BackendTLS) bool {
+	for block, rest := pem.Decode([]byte(policy.CAs)); block != nil; block, rest = pem.Decode(rest) {
+		if bytes.Equal(block.Bytes, leaf.Raw) {
+			return true
+		}
+	}
+	return false
 }
 
 // Clients makes a server ask for client certificates, unless policy is nil.
@@ -66,8 +85,8 @@ func Clients(config *tls.Config, policy *routing.ClientValidation) {
 }
 
 // pool trusts nobody if the text has no certificate.
-func pool(pem string) *x509.CertPool {
+func pool(text string) *x509.CertPool {
 	p := x509.NewCertPool()
-	certparse.AppendToPool(p, []byte(pem))
+	certparse.AppendToPool(p, []byte(text))
 	return p
 }
