@@ -89,6 +89,7 @@ type Chain []Plugin
 func BuiltIn() Chain {
 	return Chain{
 		{Name: "NamespaceLifecycle", Admit: Only(namespaceLifecycle)},
+		{Name: "ControllerState", Admit: Only(preserveState), Once: true},
 		{Name: "DefaultResources", Admit: Only(defaultResources)},
 		{Name: "NodeRestriction", Admit: Only(RestrictNode), Once: true},
 		{Name: "DefaultTolerationSeconds", Admit: Only(defaultTolerations)},
