@@ -42,7 +42,8 @@ func check(chain []*x509.Certificate, roots *x509.CertPool, policy *routing.Back
 	for _, c := range chain[1:] {
 		intermediates.AddCert(c)
 	}
-	// The handshake has proven that the endpoint has the key of a pinned certificate. Devices seldom renew theirs, or name themselves in it.
+	// The handshake has proven that the endpoint has the key of a pinned certificate.
+	// Devices seldom renew their certificates, and often put no name into them.
 	pinned := isPinned(leaf, policy)
 	if !pinned {
 		if _, err := leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates}); err != nil {
