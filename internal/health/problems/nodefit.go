@@ -1,6 +1,7 @@
 package problems
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -25,19 +26,55 @@ func (x nodeFit) nodeRules() []placement.Rules {
 	return append(x.volumeRules(), placement.RulesOf(&x.pod.Spec))
 }
 
-// volumeRules returns the rules by which the pod's volumes restrict its nodes.
-func (x nodeFit) volumeRules() []placement.Rules {
-	var rules []placement.Rules
+// volumes returns the volumes of the pod's bound claims.
+func (x nodeFit) volumes() []*corev1.PersistentVolume {
+	var bound []*corev1.PersistentVolume
 	for _, use := range claims.OfPod(x.pod) {
 		claim := get[*corev1.PersistentVolumeClaim](x.search, claimKey(x.pod.Namespace, use.Claim))
 		if claim == nil {
 			continue
 		}
 		if v := boundVolume(x.search, claim); v != nil {
-			rules = append(rules, placement.RulesOfVolume(v))
+			bound = append(bound, v)
 		}
 	}
+	return bound
+}
+
+// volumeRules returns the rules by which the pod's volumes restrict its nodes.
+func (x nodeFit) volumeRules() []placement.Rules {
+	var rules []placement.Rules
+	for _, v := range x.volumes() {
+		rules = append(rules, placement.RulesOfVolume(v))
+	}
 	return rules
+}
+
+// explainSplitClaims names a move that unites the pod's claims. They part when data return from the trash of a former node.
+func (x nodeFit) explainSplitClaims(f *Finding) {
+	nodeOf := func(v *corev1.PersistentVolume) *corev1.Node {
+		return get[*corev1.Node](x.search, nodeKey(claims.Home(v)))
+	}
+	movable := slices.DeleteFunc(x.volumes(), func(v *corev1.PersistentVolume) bool {
+		return nodeOf(v) == nil || claims.Replicated(v) || claims.TransferOf(v).Active()
+	})
+	rules := placement.RulesOf(&x.pod.Spec)
+	i := slices.IndexFunc(movable, func(v *corev1.PersistentVolume) bool { return rules.Allow(nodeOf(v)) })
+	if i < 0 {
+		return
+	}
+	node := claims.Home(movable[i])
+	for _, v := range movable {
+		if claims.Home(v) == node {
+			continue
+		}
+		claim := v.Spec.ClaimRef.Name
+		f.refine(fmt.Sprintf("its claim %s is on node %s, but its claim %s is on node %s",
+			movable[i].Spec.ClaimRef.Name, node, claim, claims.Home(v)), nodeKey(node))
+		f.suggest("Bring the claims together",
+			remedy.Wherry(x.pod.Namespace, "volume move %s %s --evict", remedy.Name(claim), remedy.Machine(node)))
+		return
+	}
 }
 
 // nodesForDevices returns all nodes that the pod, its volumes and its held claims allow.

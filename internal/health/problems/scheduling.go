@@ -115,6 +115,8 @@ func (t troubledPod) explainObstacle(f *Finding, verdict messages.Unschedulable,
 		t.fit.explainTaint(f, tainted)
 	case len(candidates) == 0 && onlySelector:
 		t.fit.explainSelector(f)
+	case len(candidates) == 0:
+		t.fit.explainSplitClaims(f)
 	}
 }
 

@@ -119,6 +119,11 @@ pod kept off by a taint:
   pod: &pending {spec: {nodeName: null}, status: &unplaced {phase: Pending, conditions: [{type: PodScheduled, reason: Unschedulable}]}}
 pod kept off by a cordon: {n1: {spec: {unschedulable: true}}, pod: *pending, slice: null}
 pod with a wrong nodeSelector: {pod: {spec: {nodeName: null, volumes: null, nodeSelector: {disk: ssd}}, status: *unplaced}}
+pod with claims on two nodes:
+  n2: {metadata: {labels: {kubernetes.io/hostname: n2}}}
+  claim b: {kind: PersistentVolumeClaim, metadata: {name: b}, spec: {volumeName: b}, status: {phase: Bound}}
+  volume b: {kind: PersistentVolume, metadata: {name: b}, spec: {csi: {driver: local.wherry.dev}, nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [n2]}]}]}}, claimRef: {namespace: shop, name: b, uid: PersistentVolumeClaim/b}}}
+  pod: {spec: {nodeName: null, volumes: [{name: a, persistentVolumeClaim: {claimName: data}}, {name: b, persistentVolumeClaim: {claimName: b}}]}, status: *unplaced}
 pod without its claim: {claim: null, pod: *pending}
 pod without any node: {n1: null, n2: null, claim: null, pod: {spec: {nodeName: null, volumes: null}, status: *unplaced}}
 pods refused:

@@ -60,3 +60,6 @@
 - why: A purge would not help a claim that gets no volume anyway, or whose pod may not run on the node.
   shown: [ClaimPending, NodeCordoned, StuckTerminating, Unschedulable]
   hidden: [ClaimBlocked]
+- why: Claims on two nodes can be brought together only while both nodes are ready.
+  shown: [NodeNotReady]
+  hidden: [Unschedulable]
