@@ -118,7 +118,7 @@ func UnverifiedVolumes(snap *store.Snapshot, revived uint64) ([]store.Change, er
 		next, held := claims.Rewound(v)
 		if r, replicated := claims.ReplicationOf(v); replicated {
 			r.Record = r.Restored(revived)
-			next = claims.WithReplication(v, r)
+			next = claims.WithReplication(next, r)
 		} else if !held {
 			continue
 		}

@@ -126,7 +126,7 @@ func (c *searcher) survey(ctx context.Context, s *store.Snapshot) (findings, err
 	}
 	f := findings{answers: volumedata.Survey(ctx, clients, answerTimeout)}
 	f.Lineage = lineage
-	f.Exists = func(name string) bool { return findVolume(s, name) != nil }
+	f.Find = func(name string) *volume { return findVolume(s, name) }
 	now := time.Now()
 	for _, n := range nodes {
 		answer := f.answers[n.Name]
@@ -144,17 +144,20 @@ func (c *searcher) survey(ctx context.Context, s *store.Snapshot) (findings, err
 // settle takes the next step for a held volume.
 func (c *searcher) settle(ctx context.Context, s *store.Snapshot, v *volume, f findings) error {
 	claim, namespace := owner(s, v)
+	search := f.Search
+	search.Volume = v
 	switch {
-	case claims.TransferOf(v).Active(), claim == nil && isLeaving(v):
+	case claims.TransferOf(v).Active():
 		return nil
-	case claim == nil, claims.Replicated(v), isAnswered(v):
+	case claims.Replicated(v), isAnswered(v):
 		return c.update(ctx, v, claims.WithHold(v, claims.Hold{}))
+	case claim == nil, claims.Abandoned(v):
+		return c.release(ctx, s, search)
 	case isBeingReplaced(s, claim):
 		return nil
 	}
-	search := f.Search
-	search.Volume = v
-	search.NamespaceUID = namespace
+	search.NamespaceUID = namespace.GetUID()
+	search.Deleting = claim.DeletionTimestamp != nil || namespace.GetDeletionTimestamp() != nil
 	search.HasData = slices.ContainsFunc(f.answers[claims.Home(v)].Copies, func(r points.Report) bool {
 		return r.Form == points.Volume && r.Handle == v.Name
 	})
@@ -202,11 +205,38 @@ func (c *searcher) repeatGrowth(ctx context.Context, v *volume, claim *corev1.Pe
 	return err
 }
 
-// isLeaving reports whether the node is about to trash the data of a volume without a claim. The hold stays, so that they keep
-// their stamp.
-func isLeaving(v *volume) bool {
-	return v.Spec.ClaimRef != nil && v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete &&
-		v.Status.Phase != corev1.VolumeBound
+// release ends the hold of a volume that has no owner. If the state repeats a deletion that was undone since, the volume goes without
+// its data. They then count as those of a forgotten claim, so the next claim with their name waits for a person.
+func (c *searcher) release(ctx context.Context, s *store.Snapshot, search points.Search) error {
+	v := search.Volume
+	lostClaim := v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != "" && claimOf(s, v) == nil
+	if claims.HeldFromTrash(v) && (lostClaim || claims.Abandoned(v)) {
+		if !claims.Abandoned(v) || slices.Contains(search.Silent, claims.Home(v)) {
+			return nil // until the volume controller has deleted it, and its node has answered
+		}
+		if search.Undeleted() {
+			return c.retainData(ctx, v)
+		}
+	}
+	next := claims.WithHold(v, claims.Hold{})
+	delete(next.Annotations, claims.StampAnnotation) // so that the data keep their own stamp, which may be newer
+	return c.update(ctx, v, next)
+}
+
+// retainData ends the deletion of a volume without its node, which leaves the data as they are.
+func (c *searcher) retainData(ctx context.Context, v *volume) error {
+	if !slices.Contains(v.Finalizers, claims.DataFinalizer) {
+		return nil
+	}
+	next := v.DeepCopy()
+	next.Finalizers = slices.DeleteFunc(next.Finalizers, func(name string) bool { return name == claims.DataFinalizer })
+	if _, err := c.write.Update(ctx, next); err != nil {
+		return err
+	}
+	c.events.Event(v, corev1.EventTypeNormal, "VolumeDataRetained", fmt.Sprintf(
+		"node %s retains the data, which were undeleted after the cluster's state was saved: `wherry volume list` shows them",
+		claims.Home(v)))
+	return nil
 }
 
 // isBeingReplaced reports whether an undelete is about to give the claim's name another volume.

@@ -104,18 +104,22 @@ func findClaim(s *store.Snapshot, namespace, name string) *corev1.PersistentVolu
 	return claim
 }
 
-// owner returns the claim whose data a local volume keeps, and the UID of its namespace. The claim is nil if there is none, or if it
-// ends with its pod.
-func owner(s *store.Snapshot, v *volume) (*corev1.PersistentVolumeClaim, types.UID) {
-	claim := claims.ClaimOf(v, func(namespace, name string) *corev1.PersistentVolumeClaim { return findClaim(s, namespace, name) })
+func claimOf(s *store.Snapshot, v *volume) *corev1.PersistentVolumeClaim {
+	return claims.ClaimOf(v, func(namespace, name string) *corev1.PersistentVolumeClaim { return findClaim(s, namespace, name) })
+}
+
+// owner returns the claim whose data a local volume keeps, and its namespace. Both are nil if there is no claim, or if it ends with
+// its pod.
+func owner(s *store.Snapshot, v *volume) (*corev1.PersistentVolumeClaim, api.Object) {
+	claim := claimOf(s, v)
 	if claim == nil || claims.Handle(v) != v.Name || claims.ForPod(claim) {
-		return nil, ""
+		return nil, nil
 	}
 	namespace := s.Lookup(api.Key{Resource: "namespaces", Name: claim.Namespace})
 	if namespace == nil {
-		return nil, ""
+		return nil, nil
 	}
-	return claim, namespace.GetUID()
+	return claim, namespace
 }
 
 // signer keeps the stamps of volumes current.
@@ -137,7 +141,7 @@ func (c signer) reconcile(ctx context.Context, s *store.Snapshot, key reconcile.
 	if err != nil || len(lineage.Key) == 0 {
 		return 0, err
 	}
-	next := signed(v, observation{lineage: lineage, revision: s.Revision(), namespace: namespace, pods: usersOf(s, v)})
+	next := signed(v, observation{lineage: lineage, revision: s.Revision(), namespace: namespace.GetUID(), pods: usersOf(s, v)})
 	if reflect.DeepEqual(next.Annotations, v.Annotations) {
 		return 0, nil
 	}

@@ -215,9 +215,7 @@ func TestSearch(t *testing.T) {
 		if request.Replaces != b.stamp().ClaimUID || !request.Trash || w.Spec.Capacity.Storage().Value() != 2<<30 {
 			b.Fatalf("the request is %+v, for %v", request, w.Spec.Capacity)
 		}
-		failed := store.Change{Op: store.Delete, Key: api.Key{Resource: volumesResource, Name: "w"}} // the undelete removes its volume
-		_, err := b.store.Commit(b.Context(), store.Command{Changes: []store.Change{failed}})
-		b.no(err)
+		b.commit(store.Change{Op: store.Delete, Key: api.Key{Resource: volumesResource, Name: "w"}}) // the undelete removes its volume
 		b.round()
 		b.wantHold(claims.Choosing) // and not another attempt
 	})

@@ -101,7 +101,7 @@ func deletedVolumes(objects assignment.Objects, node string) []*corev1.Persisten
 	for _, v := range all[*corev1.PersistentVolume](objects) {
 		awaitsRemoval := v.DeletionTimestamp != nil && slices.Contains(v.Finalizers, claims.DataFinalizer)
 		mayBeBound := slices.Contains(v.Finalizers, claims.VolumeFinalizer)
-		if awaitsRemoval && !mayBeBound && claims.Home(v) == node {
+		if awaitsRemoval && !mayBeBound && !claims.HeldFromTrash(v) && claims.Home(v) == node {
 			out = append(out, v)
 		}
 	}

@@ -128,3 +128,23 @@ func TestReclaim(t *testing.T) {
 	no(s.Data.DiscardVolume(t.Context(), claims.Renamed(retained, claims.MovedSuffix)))
 	listed("photos-moved:trash")
 }
+
+func TestHeldDataStayOutOfTheTrash(t *testing.T) {
+	for _, tt := range []struct {
+		name   string
+		hold   claims.HoldReason
+		policy corev1.PersistentVolumeReclaimPolicy
+		want   int
+	}{
+		{"unsettled", claims.Searching, corev1.PersistentVolumeReclaimDelete, 0},
+		{"settled", claims.OtherVersion, corev1.PersistentVolumeReclaimDelete, 1},
+		{"retained anyway", claims.Searching, corev1.PersistentVolumeReclaimRetain, 1},
+	} {
+		v := claims.LocalVolume("v", &corev1.PersistentVolumeClaim{}, &storagev1.StorageClass{ReclaimPolicy: &tt.policy}, "n1")
+		v = claims.WithHold(v, claims.Hold{Reason: tt.hold})
+		v.DeletionTimestamp = new(metav1.Now())
+		if got := len(deletedVolumes(assignment.Objects{assignment.KeyOf(v): v}, "n1")); got != tt.want {
+			t.Errorf("%s: the node releases %d volumes, want %d", tt.name, got, tt.want)
+		}
+	}
+}

@@ -74,24 +74,33 @@ func WithHold(v *corev1.PersistentVolume, h Hold) *corev1.PersistentVolume {
 // Unsettled reports whether it is still open which data the volume's claim gets.
 func (h Hold) Unsettled() bool { return h.Reason != "" && h.Reason != OtherVersion }
 
-// Rewound returns a copy of v that is held because the state may have lost writes, and reports whether v needs that. A replicated
+// Rewound returns v as it continues in a state that may have lost writes, and reports whether it is held for that reason. A replicated
 // volume is verified by its own protocol.
 func Rewound(v *corev1.PersistentVolume) (*corev1.PersistentVolume, bool) {
 	bound := v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != ""
-	if LocalNode(v) == "" || !bound || Replicated(v) {
-		return nil, false
+	if LocalNode(v) == "" || !bound {
+		return v, false
 	}
 	switch t := TransferOf(v); {
 	case !t.Active():
-	case t.PartOf != "" && (t.Kind == Restore || t.Kind == Revert):
-		// It may have ended long ago, and would now replace newer data. Its restore waits for a person.
+	case t.Kind == Revert, t.Kind == Restore && t.PartOf != "":
+		// It may have ended long ago, and would now replace newer data. Its restore or rollback waits for a person.
 		v = GiveUp(v, "the cluster's state was restored or taken over meanwhile")
-	case t.Kind == Move, t.Kind == Import, t.Kind == Revert: // the search begins when they have ended
+	case t.Kind == Move, t.Kind == Import: // the search begins when they have ended
 	default: // the transfer may wait for pods or for the recovery, which a hold would block
-		return nil, false
+		return v, false
+	}
+	if Replicated(v) {
+		return v, false
 	}
 	former := HoldOf(v)
 	return WithHold(v, Hold{Reason: Searching, New: former.New, Transfer: TransferOf(v).ID, Images: former.Images}), true
+}
+
+// HeldFromTrash reports whether the reclaim policy of a volume has to wait for the end of its hold. The state may be repeating a
+// deletion that a person has undone since.
+func HeldFromTrash(v *corev1.PersistentVolume) bool {
+	return HoldOf(v).Unsettled() && v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete
 }
 
 // NewerImages returns the images that last ran on a held volume, as far as a pod has others in their place. Such a pod must wait.

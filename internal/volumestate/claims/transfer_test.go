@@ -275,7 +275,7 @@ func TestStateThatWasSavedDuringATransfer(t *testing.T) {
 	}{
 		{"move", "n2", Transfer{Kind: Move}, Moving},
 		{"import", "n1", Transfer{Kind: Import}, Receiving},
-		{"rollback", "n1", Transfer{Kind: Revert}, Reverting},
+		{"rollback", "n1", Transfer{Kind: Revert}, Failed},
 		{"restore of a backup", "n1", Transfer{Kind: Restore, PartOf: "A"}, Failed},
 		{"restore of a snapshot", "n1", Transfer{Kind: Revert, PartOf: "A"}, Failed},
 	} {
@@ -288,6 +288,10 @@ func TestStateThatWasSavedDuringATransfer(t *testing.T) {
 				t.Errorf("got %+v with the hold %+v, want the state %s, and a hold that knows the transfer", got, HoldOf(v), tt.want)
 			}
 		})
+	}
+	replicated := WithReplication(volumeFor("uid"), NewReplication("n1", "n2", 1))
+	if v, held := Rewound(begin(t, replicated, "n1", Transfer{Kind: Revert})); held || TransferOf(v).State != Failed {
+		t.Errorf("a replicated volume has the transfer %+v and held is %v, want a failure and no hold", TransferOf(v), held)
 	}
 	if _, held := Rewound(begin(t, volumeFor("uid"), "n1", Transfer{Kind: Restore})); held {
 		t.Error("a volume that the recovery is restoring is held")

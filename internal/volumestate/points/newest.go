@@ -36,8 +36,10 @@ type Search struct {
 	HasData bool
 	// Silent are the nodes that have not answered. Expected are the silent nodes that will probably answer in a moment.
 	Silent, Expected []string
-	// Exists reports whether the state has a PersistentVolume with a name.
-	Exists func(volume string) bool
+	// Deleting means that the claim or its namespace is being deleted.
+	Deleting bool
+	// Find returns the state's PersistentVolume with a name, or nil.
+	Find func(volume string) *corev1.PersistentVolume
 }
 
 // Action is what becomes of a held volume.
@@ -46,7 +48,7 @@ type Action string
 // The actions.
 const (
 	Keep  Action = "keep"  // no node has newer data than the volume has, if it has any
-	Wait  Action = "wait"  // a node that has not answered may have newer data
+	Wait  Action = "wait"  // a node that has not answered may have newer data, or the claim has to go first
 	Adopt Action = "adopt" // the claim gets Verdict.Copy
 	Ask   Action = "ask"   // a person must choose
 )
@@ -65,6 +67,26 @@ type Verdict struct {
 
 // Newest decides which data the claim of a held volume gets. No pod may start on older or empty data while newer data are known.
 func Newest(s Search) Verdict {
+	verdict := s.newest()
+	if s.Deleting && (verdict.Action != Keep || s.Undeleted()) { // any data that the claim gets would go to the trash with it
+		return Verdict{Action: Wait, Nodes: verdict.Nodes}
+	}
+	return verdict
+}
+
+// Undeleted reports whether the present data of the volume have passed to a later claim than the state knows.
+func (s Search) Undeleted() bool {
+	return slices.ContainsFunc(s.Copies, func(c Copy) bool {
+		return s.isPresent(c) && c.Generation > s.baseline() && !hasClaimOf(s.Volume, c)
+	})
+}
+
+// hasClaimOf reports whether a volume, which may be nil, is bound to the claim in the stamp of a copy.
+func hasClaimOf(v *corev1.PersistentVolume, c Copy) bool {
+	return v != nil && v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID == c.ClaimUID
+}
+
+func (s Search) newest() Verdict {
 	if len(s.Expected) > 0 {
 		return Verdict{Action: Wait, Nodes: s.Expected}
 	}
@@ -90,7 +112,8 @@ func Newest(s Search) Verdict {
 func (s Search) forNewClaim() Verdict {
 	forgotten := slices.DeleteFunc(slices.Clone(s.Copies), func(c Copy) bool {
 		inLostTime := s.From < c.Generation && c.Generation < s.Rewound
-		return !s.ofClaim(c) || c.Form != Volume || c.Superseded() || !inLostTime || s.Exists(c.Handle)
+		known := s.isPresent(c) || hasClaimOf(s.Find(c.Handle), c)
+		return !s.ofClaim(c) || c.Form != Volume || c.Superseded() || !inLostTime || known
 	})
 	if len(forgotten) == 0 {
 		return Verdict{Action: Keep}
@@ -181,7 +204,7 @@ func (s Search) among(candidates []Copy) Verdict {
 		return s.ask(candidates, "its newest data are in a replicated volume that the restored state does not know")
 	case s.isPresent(newest):
 		return Verdict{Action: Keep, Copy: newest}
-	case newest.Handle != s.Volume.Name && s.Exists(newest.Handle):
+	case newest.Handle != s.Volume.Name && s.Find(newest.Handle) != nil:
 		return s.ask(candidates, "the restored state has another use for volume "+newest.Handle+", which has its newest data")
 	default:
 		return Verdict{Action: Adopt, Copy: newest, Choices: s.choices(candidates)}

@@ -130,7 +130,9 @@ func TestNewest(t *testing.T) {
 				Copies:       c.copies,
 				Silent:       strings.Fields(c.silent),
 				Expected:     strings.Fields(c.expected),
-				Exists:       func(name string) bool { return name == "v" || name == "taken" },
+				Find: func(name string) *corev1.PersistentVolume {
+					return map[string]*corev1.PersistentVolume{"v": v, "taken": v}[name]
+				},
 			}
 			s.HasData = c.unstamped || slices.ContainsFunc(c.copies, s.isPresent)
 			if got := describe(Newest(s)); got != c.want {
