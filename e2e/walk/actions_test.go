@@ -40,6 +40,7 @@ var actions = []action{
 	{name: "restore-namespace", run: restoreNamespace, needs: "backup", ready: hasBackups},
 	{name: "restore-version", run: restoreVersion, applies: hasPodWithTwoClaims, needs: "update-with-backup", ready: hasOldVersion},
 	{name: "restore-as", run: restoreAside, needs: "backup", ready: hasBackups},
+	{name: "populate", run: populate, needs: "snapshot", ready: hasSnapshot},
 	{name: "undo-restore", run: undoRestore, needs: "backup", ready: hasBackups},
 	{name: "cancel-restore", run: cancelRestore, needs: "backup", ready: hasBackups},
 	{name: "restore-directory", run: restoreDirectory, applies: hasDirectory, needs: "backup", ready: hasBackups, harmless: true},

@@ -30,7 +30,8 @@ func (r *recovery) resume() error {
 		}
 	}
 	for _, c := range v.claims {
-		if isAside := !slices.Contains(r.app.claims(), c.Name); isAside && claims.Bound(&c) && v.checkReady(r.app) == nil {
+		isAside := !slices.Contains(r.app.claims(), c.Name) && claims.Bound(&c)
+		if isLeftByPopulate(&c) || isAside && v.checkReady(r.app) == nil {
 			r.wherry("delete pvc %s", c.Name)
 			return errResumed
 		}

@@ -72,7 +72,7 @@ type intent struct {
 	permits map[string][]permit
 	// copied has the copies that commands have reported as complete.
 	copied []copyRequest
-	// asides has the exports of the claims that restores with --as have created.
+	// asides has the exports of the claims that populators and restores with --as have filled.
 	asides []exportedCopy
 	// undone has the rows that the claims had before a restore that the user has undone.
 	undone []copyRequest

@@ -251,9 +251,10 @@ func (s *storage) fit(n *needs, node *corev1.Node) (bind []match, provision []*c
 	return bind, provision, ""
 }
 
-// counted reports whether the usage of a node includes the volume of an open claim.
+// counted reports whether the usage of a node includes the volume of an open claim. A populator may be filling that volume under the
+// name of another claim.
 func (s *storage) counted(c *corev1.PersistentVolumeClaim, n *needs, node string) bool {
-	return s.selected[keyOf(c)] == node || n.reserved(c)
+	return s.selected[keyOf(c)] == node || n.reserved(c) || claims.PopulatingOn(c) == node
 }
 
 // reserved reports whether a volume exists for an open claim.

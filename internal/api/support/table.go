@@ -248,7 +248,7 @@ var table = []row{
 	// Claims and PersistentVolumes.
 	{Works, "PersistentVolumeClaimSpec", "accessModes resources volumeName storageClassName volumeMode", ""},
 	{Works, "PersistentVolumeClaimSpec", "dataSource dataSourceRef",
-		"The class `local` copies another claim or restores a VolumeSnapshot, and accepts no other source."},
+		"The class `local` copies another claim or restores a VolumeSnapshot. Other kinds need their volume populator."},
 	{Works, "PersistentVolumeClaimSpec", "selector volumeAttributesClassName",
 		"The class `local` creates no volume for such a claim, and an Event says so."},
 	{Works, "TypedLocalObjectReference TypedObjectReference", "apiGroup kind name", byOthers},

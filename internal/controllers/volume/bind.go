@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,8 +46,13 @@ func (c *controller) doClaim(
 			c.selected.add(claim.UID)
 		}
 		return 0, err
+	case p.deselect:
+		return 0, c.deselect(ctx, claim)
 	case p.create != nil:
-		return 0, c.create(ctx, claim, p.create)
+		if err := c.create(ctx, claim, p.create); !errors.Is(err, errStaysSelected) {
+			return 0, err
+		}
+		return retry, nil
 	case p.class != "":
 		next := claim.DeepCopy()
 		next.Spec.StorageClassName = &p.class
@@ -81,8 +87,12 @@ func (c *controller) doClaim(
 // bind binds a claim and a volume. It writes the volume first, so that no other claim can take it, and resumes an
 // interrupted attempt.
 func (c *controller) bind(ctx context.Context, s *store.Snapshot, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) error {
-	if next := claims.Claimed(v, claim); next != v {
-		obj, err := c.write.Update(ctx, next)
+	reserved := claims.Claimed(v, claim)
+	if comesFromPopulator(v, claim) {
+		reserved = c.heldAsNew(s, reserved, claim)
+	}
+	if reserved != v {
+		obj, err := c.write.Update(ctx, reserved)
 		if err != nil {
 			return fmt.Errorf("bind volume %s: %w", v.Name, err)
 		}
@@ -146,6 +156,9 @@ func (c *controller) annotate(
 	return obj.(*corev1.PersistentVolumeClaim), nil
 }
 
+// errStaysSelected means that a prime claim has to wait for its node. It has no pod, so nothing would select a node for it again.
+var errStaysSelected = errors.New("the selected node cannot take the volume now")
+
 // create creates a volume of the built-in driver for a claim and binds the two.
 func (c *controller) create(ctx context.Context, claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) error {
 	lock := c.creating.RLocker()
@@ -166,16 +179,24 @@ func (c *controller) create(ctx context.Context, claim *corev1.PersistentVolumeC
 	if err != nil {
 		return err
 	}
-	// Users can write the annotation too.
-	if node == nil || len(consumers(s, claim)) == 0 || localRefusal(s, claim, class, volumes, node) != "" {
+	hasPod := len(consumers(s, claim)) > 0
+	wanted := hasPod || mayBePrime(s, claim) // users can write the annotation too
+	if node == nil || !wanted {
 		return c.deselect(ctx, claim)
 	}
-	secondary, why, err := chooseSecondary(s, claim, class, volumes, node)
+	secondary, noSecondary, err := chooseSecondary(s, claim, class, volumes, node)
 	if err != nil {
 		return err
 	}
-	if why != "" {
+	unfit := localRefusal(s, claim, class, volumes, node)
+	switch why := cmp.Or(unfit, noSecondary); {
+	case why != "" && !hasPod:
 		c.events.Event(claim, corev1.EventTypeWarning, provisioningFailed, why)
+		return errStaysSelected
+	case unfit != "":
+		return c.deselect(ctx, claim)
+	case noSecondary != "":
+		c.events.Event(claim, corev1.EventTypeWarning, provisioningFailed, noSecondary)
 		return c.deselect(ctx, claim)
 	}
 	v := claims.LocalVolume("pvc-"+string(claim.UID), claim, class, node.Name)
@@ -191,10 +212,8 @@ func (c *controller) create(ctx context.Context, claim *corev1.PersistentVolumeC
 		if err != nil {
 			return err
 		}
-	}
-	beginsEmpty := transfer == nil && !claims.Replicated(v) && !claims.ForPod(claim)
-	if beginsEmpty && c.rewound != nil && c.rewound(s) != 0 { // the state may have forgotten a claim with this name
-		v = claims.WithHold(v, claims.Hold{Reason: claims.Searching, New: true})
+	} else {
+		v = c.heldAsNew(s, v, claim)
 	}
 	obj, err := c.write.Create(ctx, v)
 	if err != nil {
@@ -202,6 +221,16 @@ func (c *controller) create(ctx context.Context, claim *corev1.PersistentVolumeC
 	}
 	c.events.Event(claim, corev1.EventTypeNormal, "ProvisioningSucceeded", "Successfully provisioned volume "+obj.GetName())
 	return c.bind(ctx, s, obj.(*corev1.PersistentVolume), claim)
+}
+
+// heldAsNew returns a held copy of a claim's first volume if the state may have forgotten a claim with that name, and otherwise v.
+func (c *controller) heldAsNew(
+	s *store.Snapshot, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim,
+) *corev1.PersistentVolume {
+	if c.rewound == nil || c.rewound(s) == 0 || claims.Replicated(v) || claims.ForPod(claim) || claims.HoldOf(v).Reason != "" {
+		return v
+	}
+	return claims.WithHold(v, claims.Hold{Reason: claims.Searching, New: true})
 }
 
 // deselect removes a claim's selected node, so that the scheduler selects another node.

@@ -16,7 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// claimPlan is the next step for a claim: one of bind, create, ask, class and node, or only a phase.
+// claimPlan is the next step for a claim: one of bind, create, ask, class, node and deselect, or only a phase.
 type claimPlan struct {
 	// bind is the volume to bind the claim to.
 	bind *corev1.PersistentVolume
@@ -28,6 +28,8 @@ type claimPlan struct {
 	class string
 	// node is the node of the claim's pod, which the claim gets as its selected node.
 	node string
+	// deselect means that the claim's selected node is gone.
+	deselect bool
 	// retry means that the claim waits for a change that does not trigger the controller.
 	retry bool
 
@@ -150,6 +152,8 @@ func planSearch(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (*claimPlan,
 			}
 		}
 		return pending(firstConsumer(pods)), nil
+	case class.Provisioner == claims.LocalDriver && claims.HasPopulator(c):
+		return planPopulated(s, c), nil
 	}
 	return planProvision(class), nil
 }

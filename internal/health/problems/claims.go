@@ -28,6 +28,7 @@ func checkClaims(s *search) {
 		s.count(volumeClaims, c.Namespace, c.Status.Phase == corev1.ClaimBound)
 		switch v := localVolume(s, c); {
 		case s.find(key, aspectWorking) != nil: // its restore has failed
+		case c.Status.Phase == corev1.ClaimLost && isSpentPrime(s, c):
 		case c.Status.Phase == corev1.ClaimLost:
 			s.add(&Finding{
 				Key:      key,
@@ -96,6 +97,8 @@ func checkPendingClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim) 
 		f.Advice = "It has no data yet. Correct storageClassName in its manifest (`wherry get sc` lists the classes), " +
 			"or remove the field. Before you apply that again, delete it"
 		f.Remedy = recreate
+	case claims.PopulatingOn(c) != "":
+		explainPopulator(s, f, c, e)
 	case restoresSnapshot(s, c, class): // a driver warns while it waits for the snapshot, and whenever a call times out
 		f.Cause = "it is being restored from the snapshot " + c.Spec.DataSource.Name
 		if e.Type == corev1.EventTypeWarning {
@@ -147,7 +150,7 @@ func predecessorsVolume(s *search, c *corev1.PersistentVolumeClaim) *corev1.Pers
 	return nil
 }
 
-// restorePatience is how long a driver may take to restore a snapshot.
+// restorePatience is how long a driver or a populator may take to fill a claim.
 const restorePatience = time.Hour
 
 // restoresSnapshot reports whether a driver has been asked to fill a claim from a VolumeSnapshot that exists and has not

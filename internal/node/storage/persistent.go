@@ -39,7 +39,8 @@ func Persistent(pv *corev1.PersistentVolume) (*volumes.Persistent, error) {
 		p.Handle = s.VolumeHandle
 		p.Attributes = s.VolumeAttributes
 		p.FSType = s.FSType
-		p.ReadOnly = s.ReadOnly
+		onlyReaders := len(pv.Spec.AccessModes) == 1 && pv.Spec.AccessModes[0] == corev1.ReadOnlyMany
+		p.ReadOnly = s.ReadOnly || onlyReaders && s.Driver == claims.LocalDriver // other drivers decide by Access
 	default:
 		return nil, fmt.Errorf(
 			"volume %s has a type for which Kubernetes has CSI drivers: install the driver and create the volume with spec.csi", pv.Name)

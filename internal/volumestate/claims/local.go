@@ -109,14 +109,14 @@ func FormatRoom(bytes int64) string {
 
 // LocalRefusal returns why the built-in driver cannot provide a volume for a claim, or "".
 func LocalRefusal(class *storagev1.StorageClass, c *corev1.PersistentVolumeClaim) string {
-	for _, m := range []corev1.PersistentVolumeAccessMode{corev1.ReadWriteMany, corev1.ReadOnlyMany} {
-		if slices.Contains(c.Spec.AccessModes, m) {
-			return fmt.Sprintf("class %q does not support access mode %s, since its volumes are on one node: "+
-				"use ReadWriteOnce or a class of network storage", class.Name, m)
-		}
-	}
 	namesSource := c.Spec.DataSourceRef != nil || c.Spec.DataSource != nil
 	switch {
+	case slices.Contains(c.Spec.AccessModes, corev1.ReadWriteMany):
+		return fmt.Sprintf("class %q does not support access mode ReadWriteMany, since its volumes are on one node: "+
+			"use ReadWriteOnce or a class of network storage", class.Name)
+	case slices.Contains(c.Spec.AccessModes, corev1.ReadOnlyMany) && !namesSource:
+		return fmt.Sprintf("class %q supports access mode ReadOnlyMany only for a claim with spec.dataSource, and on one node: "+
+			"use ReadWriteOnce or a class of network storage", class.Name)
 	case ptr.Deref(class.VolumeBindingMode, "") != storagev1.VolumeBindingWaitForFirstConsumer:
 		return fmt.Sprintf("class %q must have volumeBindingMode WaitForFirstConsumer, since its volumes are on one node", class.Name)
 	case len(class.Parameters) > 1, len(class.Parameters) == 1 && class.Parameters[ReplicasParameter] != "1" && !Replicates(class):
@@ -127,8 +127,8 @@ func LocalRefusal(class *storagev1.StorageClass, c *corev1.PersistentVolumeClaim
 			"use Filesystem, or a PersistentVolume with a disk of its own", class.Name)
 	case c.Spec.Selector != nil:
 		return fmt.Sprintf("spec.selector selects existing volumes, but class %q creates new ones: remove the selector", class.Name)
-	case namesSource && !HasSource(c): // the volume would be empty, although the claim asks for data
-		return fmt.Sprintf("class %q supports only a PersistentVolumeClaim or a VolumeSnapshot of the same namespace as spec.dataSource",
+	case namesSource && !HasSource(c) && !HasPopulator(c): // the volume would be empty, although the claim asks for data
+		return fmt.Sprintf("class %q copies only claims and snapshots of the same namespace: remove spec.dataSourceRef.namespace",
 			class.Name)
 	case ptr.Deref(c.Spec.VolumeAttributesClassName, "") != "":
 		return fmt.Sprintf("class %q does not support spec.volumeAttributesClassName", class.Name)
@@ -160,6 +160,25 @@ func SnapshotOf(c *corev1.PersistentVolumeClaim) string {
 
 // HasSource reports whether c begins with the data of another claim or of a VolumeSnapshot.
 func HasSource(c *corev1.PersistentVolumeClaim) bool { return SourceOf(c) != "" || SnapshotOf(c) != "" }
+
+// HasPopulator reports whether c has a data source that no driver reads. A volume populator fills the volume of a claim of its own,
+// the prime claim, and then binds that volume to c.
+func HasPopulator(c *corev1.PersistentVolumeClaim) bool {
+	ref := c.Spec.DataSourceRef
+	if ref == nil {
+		return false
+	}
+	group := ptr.Deref(ref.APIGroup, "") // of the core group, validation admits only claims
+	return group != "" && (group != SnapshotGroup || ref.Kind != SnapshotKind)
+}
+
+// PopulatingOn returns the node on which c waits for the volume of its populator, or "".
+func PopulatingOn(c *corev1.PersistentVolumeClaim) string {
+	if !HasPopulator(c) || c.Spec.VolumeName != "" {
+		return ""
+	}
+	return c.Annotations[SelectedNode]
+}
 
 // LocalVolume returns a local volume on node, bound to c. The node creates the data when a pod first uses the
 // volume.

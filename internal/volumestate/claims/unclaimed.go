@@ -168,6 +168,9 @@ func isDisposable(v *corev1.PersistentVolume) bool {
 	if metav1.HasAnnotation(v.ObjectMeta, OfPodAnnotation) {
 		return true
 	}
+	if claim := TemplateOf(v); claim != nil && HasPopulator(claim) { // an application lives on such a clone
+		return false
+	}
 	lived := v.DeletionTimestamp.Sub(v.CreationTimestamp.Time)
 	return TransferOf(v).Kind == Clone && lived >= 0 && lived < ProtectFor
 }

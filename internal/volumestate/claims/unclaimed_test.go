@@ -27,6 +27,8 @@ func TestWhichDataAreDisposable(t *testing.T) {
 		v.DeletionTimestamp = &metav1.Time{Time: v.CreationTimestamp.Add(lived)}
 		return Description(v)
 	}
+	populated := plain.DeepCopy()
+	populated.Spec.DataSourceRef = &corev1.TypedObjectReference{APIGroup: new("example.com"), Kind: "Archive", Name: "a"}
 	replaced := after(Clone)
 	replaced.Annotations[Replaced] = "true"
 	for _, tt := range []struct {
@@ -41,6 +43,7 @@ func TestWhichDataAreDisposable(t *testing.T) {
 		{"an old clone", deleted(after(Clone), ProtectFor), false},
 		{"a clone after the clock went back", deleted(after(Clone), -time.Hour), false},
 		{"a young clone that an undelete has replaced", deleted(replaced, time.Hour), false},
+		{"a young clone that a populator has passed on", deleted(WithTemplate(after(Clone), populated), time.Hour), false},
 		{"a young restore", deleted(after(Restore), time.Hour), false},
 		{"replaced data", Renamed(Description(after(Clone)), ReplacedSuffix), false},
 		{"a second copy", Renamed(volume(plain), ReplicaSuffix), false},

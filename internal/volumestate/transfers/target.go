@@ -151,7 +151,7 @@ func (c *Client) newVolume(
 		return Target{}, err
 	}
 	pv := claims.LocalVolume(cmp.Or(claim.Spec.VolumeName, "pvc-"+string(claim.UID)), claim, class, node)
-	if claims.Bound(claim) || claims.HasSource(claim) { // its pods expect data, also if the request fails
+	if claims.Bound(claim) || claims.HasSource(claim) || claims.HasPopulator(claim) { // its pods expect data, also if the request fails
 		pv.Annotations[claims.HasData] = "true"
 	}
 	return Target{Claim: claim, Volume: pv, Node: node, Replicate: need.Replicated}, nil

@@ -193,6 +193,18 @@ claim is being restored for days: {class: *csi, claim: {spec: *fromSnapshot, sta
 claim from a missing snapshot: {class: *csi, claim: *restoring, pod: null, event: *waiting}
 claim from a failed snapshot: {class: *csi, claim: *restoring, pod: null, event: *waiting, snapshot: {<<: *snapshot, status: {error: {message: full}}}}
 claim of the class local from a snapshot: {claim: *restoring, pod: null, event: *waiting, snapshot: *snapshot}
+claim without its populator:
+  claim: &populated
+    metadata: {creationTimestamp: "2030-01-01T11:30:00Z", annotations: {volume.kubernetes.io/selected-node: n1}}
+    spec: {volumeName: null, dataSourceRef: {apiGroup: example.com, kind: Archive, name: monday}}
+    status: null
+  pod: null
+claim with its populator:
+  claim: *populated
+  pod: null
+  archives: {apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: archives.example.com}}
+  prime: {kind: PersistentVolumeClaim, metadata: {name: prime, uid: prime}, spec: {volumeName: pvc-prime}, status: {phase: Lost}}
+  filled: {kind: PersistentVolume, metadata: {name: pvc-prime}, spec: {claimRef: {namespace: shop, name: data, uid: PersistentVolumeClaim/data}}}
 
 # Snapshots of local volumes
 snapshot waits for its node:
