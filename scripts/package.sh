@@ -116,16 +116,16 @@ nfpm_config() {
 		path=$(basename "$path" .sh)
 		hook "$path" >"$work/$path"
 	done
-	echo "recommends: [ca-certificates, drbd-utils, restic]"
-	# The package for NFS is only suggested, because it starts rpcbind on an open port.
+	echo "recommends: [ca-certificates, restic]"
+	# These are only suggested: drbd-utils brings a mail server, and the package for NFS starts rpcbind on an open port.
 	case $1 in
 	deb)
-		echo "suggests: [nfs-common]"
+		echo "suggests: [drbd-utils, nfs-common]"
 		echo "scripts: {postinstall: $work/deb-postinst, preremove: $work/deb-prerm, postremove: $work/deb-postrm}"
 		echo "deb: {compression: ${COMPRESSION:-gzip}}"
 		;;
 	rpm)
-		echo "suggests: [nfs-utils]"
+		echo "suggests: [drbd-utils, nfs-utils]"
 		echo "scripts: {preremove: $work/rpm-preun, postremove: $work/rpm-postun}"
 		echo "rpm: {buildhost: reproducible, scripts: {posttrans: $work/rpm-posttrans}}"
 		;;

@@ -97,6 +97,9 @@ func (d *controld) openMember() (err error) {
 	if d.own, err = d.cfg.Advertise(); err != nil {
 		return err
 	}
+	if err := daemon.RememberAddress(d.cfg.DataDir, d.own); err != nil { // a full disk must not stop the member
+		d.log.Warn("record address failed", "err", err)
+	}
 	d.address = d.cfg.GRPCAddress(d.own)
 	return nil
 }

@@ -101,6 +101,7 @@ func (f *fakeProxy) ForgetClients(context.Context, []netip.Addr) error { return 
 
 func (f *fakeProxy) Routes(context.Context) ([]svcproxy.Route, error) { return nil, nil }
 
+func (f *fakeProxy) Addresses() []svcproxy.Address    { return nil }
 func (f *fakeProxy) PortsInUse() []svcproxy.PortInUse { return nil }
 
 func (f *fakeProxy) Problems() []svcproxy.Problem {

@@ -64,6 +64,9 @@ func run(ctx context.Context, c nodeconfig.Config) (err error) {
 	if !ok {
 		return nil
 	}
+	if err := daemon.RememberAddress(c.DataDir, addresses...); err != nil { // a full disk must not stop the node
+		log.Warn("record address failed", "err", err)
+	}
 	registry := telemetry.NewRegistry("noded", version)
 	implemented := kubeversion.Info(version)
 	telemetry.KubernetesVersion(registry, implemented.Major, implemented.Minor, implemented.GitVersion)

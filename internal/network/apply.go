@@ -48,6 +48,7 @@ func (n *Network) Apply(ctx context.Context, cfg Config) error {
 		return err
 	}
 	for _, t := range n.tables {
+		w.forwarding[t.Family] = n.forwardingOf(t.Family, k)
 		if err := t.Apply(ctx, n.rules, render(t.Family, cfg, w)); err != nil {
 			return fmt.Errorf("commit network rules: %w", err)
 		}
@@ -88,6 +89,9 @@ func (n *Network) look() (k kernelState, err error) {
 func (n *Network) reconcile(w wanted) error {
 	k, err := n.look()
 	if err != nil {
+		return err
+	}
+	if err := n.applyRoutingRules(w.destinations); err != nil {
 		return err
 	}
 	index, err := n.applyVXLAN(k, w.vxlan, w.settings.ipv6())

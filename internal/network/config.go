@@ -4,7 +4,7 @@
 //
 // Invariants: every pod has its own namespace, one veth and one address of each family; the node routes every
 // packet of a pod (there is no bridge). The kernel's state alone shows what belongs to this
-// package: links named whp* and wherry-vxlan, routes of protocol 119, the nftables tables ip and ip6
+// package: links named whp* and wherry-vxlan, routes and routing rules of protocol 119, the nftables tables ip and ip6
 // wherry-network, and pins in the run directory. Nothing else is changed.
 package network
 
@@ -57,6 +57,8 @@ type Config struct {
 	Addresses []netip.Addr
 	// Peers are the other nodes.
 	Peers []Peer
+	// Members are the addresses of the control plane.
+	Members []netip.AddrPort
 	// Clients are the machines, besides the nodes, that may send packets to pods and cluster IPs.
 	Clients []netip.Prefix
 	// LocalAddresses are added to the node's lo, for the cluster DNS. Only port 53 can be reached there.

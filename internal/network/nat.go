@@ -12,6 +12,7 @@ import (
 //   - A pod can send only from its own address.
 //   - Only pods, nodes and Config.Clients can send to pods and cluster IPs, and only
 //     the node itself to its loopback addresses.
+//   - The machine does not become a router between its other networks.
 //   - VXLAN packets are accepted only from nodes of the cluster. Connections of
 //     pods to a node behind VXLAN are masqueraded with this node's address, which
 //     that node trusts. Therefore pods cannot send to the VXLAN port of nodes,
@@ -35,6 +36,9 @@ func render(family nft.Family, cfg Config, w wanted) *nft.Table {
 	drop := nft.Do(nft.Verdict{Action: nft.Drop})
 	tunnel := w.vxlan != nil && family.Has(w.tunnel)
 	addOutside(t, cfg, w.senders, tunnel)
+	if others := w.forwarding[family]; !others.all {
+		t.Chains = append(t.Chains, onlyCluster(cfg, others))
+	}
 	addDNS(t, cfg)
 	if tunnel {
 		t.Sets = append(t.Sets, family.AddrSet("remote-nodes", w.remote))

@@ -11,7 +11,7 @@ import (
 // here returns the kernel state of a node with one link, a default route and a gateway.
 func here() kernelState {
 	return kernelState{
-		links:     []link.Link{{Index: 1, Name: "lo"}, {Index: 2, Name: "eth0", MTU: 1500}},
+		links:     []link.Link{{Index: 1, Name: "lo"}, {Index: 2, Name: "eth0", MTU: 1500, MAC: gatewayMAC()}},
 		addresses: []link.Address{{Link: 2, Prefix: prefix("10.0.0.1/24")}},
 		routes: []link.Route{
 			{Destination: prefix("0.0.0.0/0"), Link: 2, Gateway: addr("10.0.0.254")},
@@ -78,6 +78,13 @@ func TestRender(t *testing.T) {
 		type filter hook forward priority 0; policy accept;
 		ct state established,related accept
 		ip saddr @segment-nodes oifname "whp*" iifname != "wherry-vxlan" ether saddr != @node-macs drop
+	}
+	chain only-cluster {
+		type filter hook forward priority 1; policy accept;
+		ip saddr 10.244.0.0/16 accept
+		ip daddr 10.244.0.0/16 accept
+		ct status dnat accept
+		drop
 	}
 	chain dns {
 		type filter hook input priority 1; policy accept;
@@ -160,6 +167,13 @@ func TestRender(t *testing.T) {
 		type filter hook forward priority 0; policy accept;
 		ct state established,related accept
 		ip saddr @segment-nodes oifname "whp*" iifname != "wherry-vxlan" ether saddr != @node-macs drop
+	}
+	chain only-cluster {
+		type filter hook forward priority 1; policy accept;
+		ip saddr 10.244.0.0/16 accept
+		ip daddr 10.244.0.0/16 accept
+		ct status dnat accept
+		drop
 	}
 	chain dns {
 		type filter hook input priority 1; policy accept;

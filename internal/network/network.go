@@ -82,6 +82,7 @@ func (n *Network) Watch(ctx context.Context, changed func()) error {
 			}
 		})
 	})
+	group.Go(func() error { return n.links.WatchRouting(ctx, changed) })
 	return group.Wait()
 }
 
@@ -132,7 +133,7 @@ func (n *Network) Remove(ctx context.Context) error {
 	n.applying.Lock()
 	defer n.applying.Unlock()
 	errs = append(errs, n.reconcile(wanted{}))
-	if err := n.links.SetSysctls(routeLoopback("0")); err != nil {
+	if err := n.stopForwarding(); err != nil {
 		return errors.Join(append(errs, err)...)
 	}
 	for _, t := range n.tables {

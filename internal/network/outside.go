@@ -54,28 +54,24 @@ func ethernet(l link.Link) bool { return len(l.MAC) == len(link.MAC{}) }
 type senders struct {
 	macs  map[link.MAC]bool
 	nodes []netip.Addr // of the nodes that have macs
-	// sources maps the addresses and pod ranges of nodes without MAC addresses, such as WireGuard peers, to their link.
+	// sources maps the addresses and pod ranges of nodes that have reported no MAC addresses to their link.
 	sources map[netip.Prefix]string
 }
 
-func sendersOf(peers []Peer, k kernelState) senders {
+func sendersOf(cfg Config, k kernelState) senders {
 	s := senders{macs: map[link.MAC]bool{}, sources: map[netip.Prefix]string{}}
-	for _, p := range peers {
+	for _, p := range cfg.Peers {
 		for _, a := range p.Addresses {
-			index, onLink := k.segment(a)
-			if !onLink {
-				continue
-			}
-			switch i := slices.IndexFunc(k.links, func(l link.Link) bool { return l.Index == index }); {
-			case i < 0:
-			case len(p.MACs) > 0 && ethernet(k.links[i]):
+			switch on, shared := k.segment(sameFamily(cfg.Addresses, a), a); {
+			case !shared:
+			case len(p.MACs) > 0:
 				s.nodes = append(s.nodes, a)
 				for _, mac := range p.MACs[:min(len(p.MACs), maxMACs)] {
 					s.macs[mac] = true
 				}
 			default:
 				for _, source := range append(nft.FamilyOf(a).Prefixes(p.PodCIDRs), host(a)) {
-					s.sources[source] = k.links[i].Name
+					s.sources[source] = on.Name
 				}
 			}
 		}

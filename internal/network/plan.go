@@ -49,18 +49,20 @@ type device struct {
 // wanted is the desired state of the kernel. Routes, neighbours and forwarding entries whose Link
 // is viaVXLAN belong to the VXLAN device, whose index is known only after it was created.
 type wanted struct {
-	settings    settings
-	tunnel      netip.Addr // the source of VXLAN packets
-	vxlan       *device
-	addresses   []link.Address
-	routes      []link.Route
-	neighs      []link.Neighbour
-	forwards    []link.Forward
-	direct      []netip.Addr // nodes on a shared segment
-	remote      []netip.Addr // nodes behind VXLAN
-	senders     senders
-	unreachable []string // nodes without an address of the tunnel's family
-	firewall    bool     // there is a firewall that the pods' packets have to pass
+	settings     settings
+	tunnel       netip.Addr // the source of VXLAN packets
+	vxlan        *device
+	addresses    []link.Address
+	routes       []link.Route
+	neighs       []link.Neighbour
+	forwards     []link.Forward
+	direct       []netip.Addr // nodes on a shared segment
+	remote       []netip.Addr // nodes behind VXLAN
+	senders      senders
+	destinations []netip.Prefix // see clusterDestinations
+	forwarding   map[nft.Family]forwarding
+	unreachable  []string // nodes without an address of the tunnel's family
+	firewall     bool     // there is a firewall that the pods' packets have to pass
 }
 
 const viaVXLAN = -1
@@ -68,7 +70,9 @@ const viaVXLAN = -1
 // plan returns the desired state of the kernel. It is a pure function.
 func plan(cfg Config, k kernelState) (wanted, error) {
 	w := wanted{tunnel: slices.MinFunc(cfg.Addresses, netip.Addr.Compare)} // IPv4 sorts first
-	w.senders = sendersOf(cfg.Peers, k)
+	w.senders = sendersOf(cfg, k)
+	w.destinations = clusterDestinations(cfg, k)
+	w.forwarding = map[nft.Family]forwarding{}
 	uplink, err := k.holder(w.tunnel)
 	if err != nil {
 		return wanted{}, err
@@ -92,7 +96,7 @@ func plan(cfg Config, k kernelState) (wanted, error) {
 	if slices.ContainsFunc(w.addresses, func(a link.Address) bool { return a.Link == viaVXLAN }) {
 		w.vxlan = &device{
 			mac: nodeMAC(w.tunnel), mtu: inner,
-			spec: link.VXLAN{VNI: cfg.VNI, Port: cfg.VXLANPort, Local: w.tunnel, Device: uplink.Index},
+			spec: link.VXLAN{VNI: cfg.VNI, Port: cfg.VXLANPort, Local: w.tunnel, Device: k.underlay(uplink, w.remote)},
 		}
 	}
 	return w, nil
@@ -142,10 +146,10 @@ func (w *wanted) addFamily(cfg Config, k kernelState, own netip.Prefix) error {
 func (w *wanted) addPeer(cfg Config, k kernelState, own netip.Prefix, p Peer) error {
 	source := sameFamily(cfg.Addresses, own.Addr())
 	gateway := sameFamily(p.Addresses, own.Addr())
-	if at, onLink := k.segment(gateway); onLink && source.IsValid() && cfg.Encapsulation != EncapAlways {
+	if on, shared := k.segment(source, gateway); shared && cfg.Encapsulation != EncapAlways {
 		w.direct = append(w.direct, gateway)
 		for _, r := range p.PodCIDRs {
-			w.routes = append(w.routes, link.Route{Destination: r, Link: at, Gateway: gateway, Source: source, Protocol: protocol})
+			w.routes = append(w.routes, link.Route{Destination: r, Link: on.Index, Gateway: gateway, Source: source, Protocol: protocol})
 		}
 		return nil
 	}
@@ -194,18 +198,37 @@ func (k kernelState) holder(a netip.Addr) (link.Link, error) {
 		"assign it to one, or set another advertise-address", a)
 }
 
-// segment reports whether an address is reached without a gateway, and through which link,
-// according to the most specific route of other programs.
-func (k kernelState) segment(a netip.Addr) (index int, onLink bool) {
-	best := -1
+// routeTo returns the most specific route of other programs to an address. Routes for all traffic do not count: they say nothing
+// about where the address is, and a VPN replaces them.
+func (k kernelState) routeTo(a netip.Addr) (best link.Route, found bool) {
 	for _, r := range k.routes {
-		if r.Protocol != protocol && r.Destination.Contains(a) && r.Destination.Bits() > best {
-			best = r.Destination.Bits()
-			index = r.Link
-			onLink = !r.Gateway.IsValid()
+		if r.Protocol != protocol && r.Destination.Contains(a) && r.Destination.Bits() > best.Destination.Bits() {
+			best = r
 		}
 	}
-	return index, onLink
+	return best, best.Destination.Bits() > link.CatchAllBits
+}
+
+// segment reports whether this node's address and a peer's are in one Ethernet network, and returns its link. Other links, such as
+// WireGuard's, ignore a route's gateway. The network must contain both addresses, so that the peer comes to the same result.
+func (k kernelState) segment(own, peer netip.Addr) (on link.Link, shared bool) {
+	r, found := k.routeTo(peer)
+	i := slices.IndexFunc(k.links, func(l link.Link) bool { return l.Index == r.Link })
+	if !found || i < 0 {
+		return link.Link{}, false
+	}
+	return k.links[i], ethernet(k.links[i]) && !r.Gateway.IsValid() && r.Destination.Contains(own)
+}
+
+// underlay returns the index of the link to which VXLAN is bound, which keeps its packets out of a tunnel for all traffic. It
+// returns 0 if another link leads to one of the nodes.
+func (k kernelState) underlay(uplink link.Link, nodes []netip.Addr) int {
+	for _, a := range nodes {
+		if r, found := k.routeTo(a); found && r.Link != uplink.Index {
+			return 0
+		}
+	}
+	return uplink.Index
 }
 
 func (k kernelState) byName(name string) (link.Link, bool) {

@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/netns"
 	"github.com/wherry-project/wherry/internal/network/link"
+	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
 // defaultRoute returns a pod's default route for the family of an address. No link has the gateway's
@@ -242,7 +243,9 @@ func configure(inner *link.Handle, addresses []netip.Addr) error {
 	} else if !ok {
 		return fmt.Errorf("link %s is missing in the pod's namespace", podLink)
 	}
-	if err := harden(inner, podLink, slices.ContainsFunc(addresses, netip.Addr.Is6)); err != nil { // ::1 on lo still works
+	// A namespace inherits the machine's value, but the scripts of VPN images expect the 1 that they find under Docker.
+	usual := machineForwarding(nft.IPv4, forwardAll)
+	if err := harden(inner, podLink, slices.ContainsFunc(addresses, netip.Addr.Is6), usual); err != nil { // ::1 on lo still works
 		return err
 	}
 	if err := inner.SetUpIndex(l.Index); err != nil {

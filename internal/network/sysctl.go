@@ -3,9 +3,10 @@ package network
 import (
 	"errors"
 	"io/fs"
-	"strings"
+	"slices"
 
 	"github.com/wherry-project/wherry/internal/network/link"
+	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
 func conf4(name, key, value string) link.Sysctl {
@@ -26,25 +27,40 @@ func noRedirects(name string) link.Sysctl { return conf4(name, "send_redirects",
 // only while the rules of fromOutside exist.
 func routeLoopback(value string) link.Sysctl { return conf4("all", "route_localnet", value) }
 
-// forward makes the node a router.
+// forward makes the node a router for its pods. The rules must be in force.
 func (n *Network) forward(k kernelState, ipv6 bool) error {
+	if err := n.switchForwarding(nft.IPv4, k, forwardNothing, forwardPods); err != nil {
+		return err
+	}
 	// A link sends redirects if its own setting or that of "all" is on: other links keep their
 	// own setting.
-	err := n.links.SetSysctls(link.Sysctl{Name: "net/ipv4/ip_forward", Value: "1"}, noRedirects("all"), routeLoopback("1"))
+	err := n.links.SetSysctls(noRedirects("all"), routeLoopback("1"))
 	if err != nil || !ipv6 {
 		return err
 	}
 	// A router ignores router advertisements unless accept_ra is 2, so the node would lose its default route.
 	for _, l := range k.links {
-		own := strings.HasPrefix(l.Name, podLinkPrefix) || l.Name == vxlanName
-		if own || !n.isSet(conf6(l.Name, "accept_ra", "1")) || !n.isSet(conf6(l.Name, "forwarding", "0")) {
+		if isOwnLink(l) || !n.isSet(conf6(l.Name, "accept_ra", "1")) || !n.isSet(conf6(l.Name, "forwarding", "0")) {
 			continue
 		}
 		if err := n.links.SetSysctls(conf6(l.Name, "accept_ra", "2")); err != nil {
 			return err
 		}
 	}
-	return n.links.SetSysctls(conf6("all", "forwarding", "1"))
+	return n.switchForwarding(nft.IPv6, k, forwardNothing, forwardPods)
+}
+
+// stopForwarding undoes the settings of forward that are safe only with the rules.
+func (n *Network) stopForwarding() error {
+	k, err := n.look()
+	if err != nil {
+		return err
+	}
+	return errors.Join(
+		n.links.SetSysctls(routeLoopback("0")),
+		n.switchForwarding(nft.IPv4, k, forwardPods, forwardNothing),
+		n.switchForwarding(nft.IPv6, k, forwardPods, forwardNothing),
+	)
 }
 
 // keepHalfClosed makes connection tracking remember a half-closed TCP connection for an hour. After the default minute, its
@@ -66,9 +82,9 @@ func (n *Network) isSet(s link.Sysctl) bool {
 // harden stops a pod link or the VXLAN device from learning anything from its other end. All neighbours on
 // these links are permanent, so ARP requests are ignored and no link-local address is needed. Router
 // advertisements are ignored, since a pod could use them to become the node's router. In a cluster without
-// IPv6, no rules filter IPv6, so it is disabled.
-func harden(links *link.Handle, name string, ipv6 bool) error {
-	list := []link.Sysctl{noRedirects(name), conf4(name, "arp_ignore", "8")} // all requests
+// IPv6, no rules filter IPv6, so it is disabled. The settings in also share the visit to the namespace.
+func harden(links *link.Handle, name string, ipv6 bool, also ...link.Sysctl) error {
+	list := append(slices.Clip(also), noRedirects(name), conf4(name, "arp_ignore", "8")) // all requests
 	if ipv6 {
 		list = append(list, conf6(name, "accept_ra", "0"), conf6(name, "accept_redirects", "0"),
 			conf6(name, "addr_gen_mode", "1"), conf6(name, "disable_ipv6", "0"))

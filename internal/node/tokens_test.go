@@ -143,6 +143,7 @@ func (quietNetwork) List(context.Context) ([]network.Pod, error) { return nil, n
 func (idleAnnouncer) Run(ctx context.Context)                    { <-ctx.Done() }
 func (quietPolicies) Watch(ctx context.Context, _ func()) error  { <-ctx.Done(); return nil }
 func (quietProxy) Watch(ctx context.Context, _ func()) error     { <-ctx.Done(); return nil }
+func (quietProxy) Addresses() []svcproxy.Address                 { return nil }
 func (quietProxy) PortsInUse() []svcproxy.PortInUse              { return nil }
 
 // A worker may fetch a token until noded has ended; the next noded must have that token.

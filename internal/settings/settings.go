@@ -35,6 +35,7 @@ type Settings struct {
 	LoadBalancer                        string
 	LoadBalancerAddresses               Addresses
 	ExternalIPs                         Networks
+	NodePortAddresses                   Networks
 	PodNetworkClients                   Networks
 	AllowedUnsafeSysctls                podspec.Sysctls
 	DefaultUserNamespaces               bool
@@ -118,6 +119,10 @@ var table = []setting{
 	{"external-ips", "", someNetworks, "The addresses, besides those of the nodes, that Services may name in `externalIPs`. " +
 		"Anyone who may edit a Service can take over the cluster's connections to them.",
 		networks(func(s *Settings) *Networks { return &s.ExternalIPs })},
+	{"node-port-addresses", "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7", someNetworks,
+		"The addresses of a node, besides the advertised ones, at which node ports, load balancers and the ingress answer " +
+			"([network.md](network.md#a-node-with-several-addresses)).",
+		networks(func(s *Settings) *Networks { return &s.NodePortAddresses })},
 	{"pod-network-clients", "", someNetworks, "The machines, besides the nodes, that may send packets to pods and cluster IPs.",
 		networks(func(s *Settings) *Networks { return &s.PodNetworkClients })},
 	{"dns-forward", "", "up to 64 entries such as home.arpa=192.168.1.1 or corp.example=10.8.0.1:5353, separated by commas",

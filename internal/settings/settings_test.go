@@ -72,7 +72,8 @@ func TestRead(t *testing.T) {
 	ingress := Ingress{Enabled: true, ACMEWeeklyLimit: 25, CADomains: []string{"home.arpa", "internal", "lan", "local", "home", "test"},
 		ACMEServer: "https://acme-v02.api.letsencrypt.org/directory"}
 	backup := Backup{"0 3 * * *", "0 5 * * 0", true, 7, 4, 12, 30 * time.Second, 1 << 30}
-	usual := Settings{50 * time.Second, 300, 300, netip.Addr{}, "nodes", "", "", "", "", false, "privileged", ingress, "", backup,
+	const private = "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7"
+	usual := Settings{50 * time.Second, 300, 300, netip.Addr{}, "nodes", "", "", private, "", "", false, "privileged", ingress, "", backup,
 		5 * time.Minute, "", false, "auto", 12500}
 	for name, tt := range map[string]struct {
 		data map[string]string
@@ -82,18 +83,18 @@ func TestRead(t *testing.T) {
 		"empty":        {map[string]string{}, usual},
 		"all": {map[string]string{"node-monitor-grace-period": "10s", "default-not-ready-toleration-seconds": "60",
 			"default-unreachable-toleration-seconds": "0", "load-balancer": "none", "load-balancer-addresses": "10.0.0.9",
-			"external-ips": "10.1.0.0/16", "pod-network-clients": "10.2.0.1",
+			"external-ips": "10.1.0.0/16", "node-port-addresses": "", "pod-network-clients": "10.2.0.1",
 			"default-user-namespaces": "true", "default-pod-security-level": "baseline",
 			"ingress": "false", "ingress-trusted-proxies": "10.3.0.1", "ingress-external-names": "true", "ingress-dns-zone": "home.arpa",
 			"ingress-certificates": "true", "ingress-ca-domains": "a.test, lan", "ingress-acme-server": "https://ca.test/dir",
 			"ingress-acme-email": "ann@example.com", "registries": "a.test: {plain-http: true}"},
-			Settings{10 * time.Second, 60, 0, netip.Addr{}, "none", "10.0.0.9", "10.1.0.0/16", "10.2.0.1", "", true, "baseline",
+			Settings{10 * time.Second, 60, 0, netip.Addr{}, "none", "10.0.0.9", "10.1.0.0/16", "", "10.2.0.1", "", true, "baseline",
 				Ingress{false, "10.3.0.1", true, "home.arpa", true, []string{"a.test", "lan"}, "https://ca.test/dir",
 					"ann@example.com", "", 25, "", ""}, "a.test: {plain-http: true}", backup, 5 * time.Minute, "", false, "auto", 12500}},
 		"from another version": {map[string]string{"node-monitor-grace-period": "1ms", "new": "x", "load-balancer-addresses": "dhcp",
 			"default-not-ready-toleration-seconds": "60", "ingress": "no", "ingress-external-names": "yes", "ingress-ca-domains": "*",
 			"ingress-dns-zone": "a b", "ingress-acme-server": "ftp://ca", "ingress-acme-ca": "x", "registries": "a.test: {new: 1}"},
-			Settings{50 * time.Second, 60, 300, netip.Addr{}, "nodes", "", "", "", "", false, "privileged", ingress, "", backup,
+			Settings{50 * time.Second, 60, 300, netip.Addr{}, "nodes", "", "", private, "", "", false, "privileged", ingress, "", backup,
 				5 * time.Minute, "", false, "auto", 12500}},
 	} {
 		if got := Read(held{tt.data}); !reflect.DeepEqual(got, tt.want) {

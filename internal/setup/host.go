@@ -25,7 +25,7 @@ type host struct {
 	// defaultSource is the source address of the default route, if there is one.
 	defaultSource netip.Addr
 	// ownAddress returns the address that the daemons choose without a setting.
-	ownAddress func() (netip.Addr, error)
+	ownAddress func(dataDir string) (netip.Addr, error)
 	// execute runs a program and returns its output.
 	execute func(ctx context.Context, stdin, program string, args ...string) (string, error)
 }
@@ -41,7 +41,7 @@ func localHost() (*host, error) {
 		Machine:       machine,
 		hostname:      hostname,
 		defaultSource: daemon.DefaultSource(),
-		ownAddress:    func() (netip.Addr, error) { return daemon.OwnAddress("") },
+		ownAddress:    func(dataDir string) (netip.Addr, error) { return daemon.OwnAddress("", dataDir) },
 		execute:       execute,
 	}, nil
 }

@@ -207,7 +207,7 @@ func newMachine(t *testing.T) *machine {
 		},
 		hostname:      "Box",
 		defaultSource: own.Addr(),
-		ownAddress:    func() (netip.Addr, error) { return own.Addr(), nil },
+		ownAddress:    func(string) (netip.Addr, error) { return own.Addr(), nil },
 		execute:       m.simulate,
 	}
 	must(t, os.Mkdir(m.path("/run"), 0o755))

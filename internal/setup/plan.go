@@ -270,7 +270,7 @@ func (j *job) planAddress(ctx context.Context) (err error) {
 				in.file(), in.program)
 		}
 		if stored == (advertised{}) {
-			j.plan.Address, err = j.host.ownAddress()
+			j.plan.Address, err = j.host.ownAddress(in.DataDir)
 			return err
 		}
 	}

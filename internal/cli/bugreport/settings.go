@@ -23,7 +23,7 @@ var harmlessSetting = listed(`name, advertise-address, advertise-interface, data
 	mirrors, plain-http, skip-verify, ca-file
 
 	node-monitor-grace-period, default-unreachable-toleration-seconds, default-not-ready-toleration-seconds
-	allowed-unsafe-sysctls, default-user-namespaces, default-pod-security-level, api-address, load-balancer
+	allowed-unsafe-sysctls, default-user-namespaces, default-pod-security-level, api-address, load-balancer, node-port-addresses
 	load-balancer-addresses, external-ips, pod-network-clients, alert-grace-period, backup-schedule, backup-drill-schedule
 	backup-keep-daily, backup-keep-weekly, backup-keep-monthly, backup-retention, backup-max-pause, backup-memory-limit, ingress
 	ingress-trusted-proxies, ingress-external-names, ingress-dns-zone, ingress-certificates, ingress-default-certificate

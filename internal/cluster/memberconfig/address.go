@@ -23,7 +23,7 @@ func (c Config) Advertise() (netip.Addr, error) {
 	if c.AdvertiseAddress != "" {
 		return netip.ParseAddr(c.AdvertiseAddress)
 	}
-	return daemon.OwnAddress(c.AdvertiseInterface)
+	return daemon.OwnAddress(c.AdvertiseInterface, c.DataDir)
 }
 
 // Online is like Advertise, but fails until the machine has the address to

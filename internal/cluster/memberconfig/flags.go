@@ -16,7 +16,7 @@ func (c *Config) flags(cmd *cobra.Command) {
 	f.StringVar(&c.Name, "name", c.Name, "name of this member, which cannot change after it has joined; default: the host name")
 	f.Lookup("name").DefValue = "" // the help is the same on every machine
 	f.StringVar(&c.AdvertiseAddress, "advertise-address", c.AdvertiseAddress, "IP address at which other machines reach this one, "+
-		"of the cluster's primary family; default: the only global address, or that of the default route")
+		"of the cluster's primary family; default: that of the last start, the only global address, or that of the default route")
 	f.StringVar(&c.AdvertiseInterface, "advertise-interface", c.AdvertiseInterface,
 		"network interface whose current IPv4 address is advertised, on a machine with several; advertise-address takes precedence")
 	f.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory for the cluster's state")

@@ -22,6 +22,7 @@ import (
 type Handle struct {
 	Addresses  AddressTable
 	Routes     RouteTable
+	Rules      RuleTable
 	Neighbours NeighbourTable
 	Forwards   ForwardTable
 
@@ -49,6 +50,7 @@ func Open(path string) (*Handle, error) {
 	return &Handle{
 		Addresses:  AddressTable{nl: h},
 		Routes:     RouteTable{nl: h, ns: f},
+		Rules:      RuleTable{nl: h},
 		Neighbours: NeighbourTable{nl: h},
 		Forwards:   ForwardTable{nl: h},
 		nl:         h,

@@ -52,7 +52,7 @@ type Node struct {
 	Key string
 }
 
-// Address returns a node's address on the link. It is a hash of the name in 240.0.0.0/5, which is reserved and not routed
+// Address returns a node's address on the link. It is a hash of the name in [network.ReplicaRange], which is reserved and not routed
 // in networks, and it does not depend on the node's real address or key.
 func Address(node string) netip.Addr {
 	sum := sha256.Sum256([]byte(node))

@@ -24,9 +24,9 @@ const (
 func (s *Service) size() int {
 	n := 0
 	for i := range s.Ports {
-		frontends := len(s.ClusterIPs) + len(s.ExternalIPs) + 2*len(s.BalancerIPs)
+		frontends := len(s.ClusterIPs) + len(s.ExternalIPs) + 2*len(s.BalancerIPs) + len(s.SecondaryBalancerIPs)
 		if s.Ports[i].NodePort != 0 {
-			frontends += 2 // with 127.0.0.1
+			frontends += 2 + len(s.SecondaryNodeIPs) // with 127.0.0.1
 		}
 		if s.ExternalLocal {
 			frontends *= 2 // for connections from inside

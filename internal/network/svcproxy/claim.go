@@ -31,7 +31,7 @@ const (
 	rankCluster rank = iota
 	rankBalancer
 	rankNodePort
-	rankNamed // an external IP or a host port
+	rankNamed // an external IP, a host port, or a port at a secondary address
 )
 
 // input holds everything that the rules of one address family depend on: the Config and the state of the host.
@@ -109,8 +109,8 @@ func (s *input) reservedForMember(f frontend) bool {
 		if member.Port() != f.port {
 			return false
 		}
-		viaLoopback := f.addr.IsLoopback() && s.host.local(member.Addr())
-		return member.Addr() == f.addr || viaLoopback
+		atOtherAddress := f.addr.IsLoopback() || slices.Contains(s.SecondaryAddresses, f.addr)
+		return member.Addr() == f.addr || atOtherAddress && s.host.local(member.Addr())
 	})
 }
 

@@ -50,8 +50,10 @@ type Config struct {
 	// LocalPodCIDRs are this node's pod ranges. Endpoints within them, or at
 	// NodeAddresses, are on this node.
 	LocalPodCIDRs []netip.Prefix
-	// NodeAddresses are the addresses of this node that serve node ports. Its own programs can also use 127.0.0.1.
+	// NodeAddresses are the advertised addresses of this node, which serve node ports. Its own programs can also use 127.0.0.1.
 	NodeAddresses []netip.Addr
+	// SecondaryAddresses are the node's other addresses that services may use.
+	SecondaryAddresses []netip.Addr
 	// Peers are the addresses of the cluster's other nodes. Connections to them are translated by
 	// the node that has the address, since only that node knows which of its ports are in use.
 	Peers []netip.Addr
@@ -74,7 +76,10 @@ type Service struct {
 	// BalancerIPs are the addresses that a load balancer has assigned; ExternalIPs are addresses that the user has named.
 	BalancerIPs []netip.Addr
 	ExternalIPs []netip.Addr
-	Ports       []Port
+	// SecondaryNodeIPs and SecondaryBalancerIPs are the Config.SecondaryAddresses that serve the node ports and the load balancer.
+	SecondaryNodeIPs     []netip.Addr
+	SecondaryBalancerIPs []netip.Addr
+	Ports                []Port
 	// Omitted says what the caller has left out of the service, and why. Proxy.Problems repeats it.
 	Omitted []string
 	// pod marks the host ports of a pod, which are represented as a service.

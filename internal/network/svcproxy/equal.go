@@ -10,6 +10,7 @@ func equalServices(a, b *Service) bool {
 	return a.Name == b.Name && a.Created == b.Created && a.Affinity == b.Affinity &&
 		a.InternalLocal == b.InternalLocal && a.ExternalLocal == b.ExternalLocal &&
 		slices.Equal(a.ClusterIPs, b.ClusterIPs) && slices.Equal(a.ExternalIPs, b.ExternalIPs) &&
+		slices.Equal(a.SecondaryNodeIPs, b.SecondaryNodeIPs) && slices.Equal(a.SecondaryBalancerIPs, b.SecondaryBalancerIPs) &&
 		slices.Equal(a.BalancerIPs, b.BalancerIPs) && slices.Equal(a.Omitted, b.Omitted) && slices.EqualFunc(a.Ports, b.Ports, equalPorts)
 }
 
@@ -28,5 +29,6 @@ func sameFrame(a, b *Config) bool {
 func sameAddresses(a, b *input) bool {
 	return slices.Equal(a.NodeAddresses, b.NodeAddresses) && slices.Equal(a.PodCIDRs, b.PodCIDRs) &&
 		slices.Equal(a.Peers, b.Peers) && slices.Equal(a.ServiceCIDRs, b.ServiceCIDRs) &&
-		slices.Equal(a.ControlPlane, b.ControlPlane) && slices.Equal(a.host.addresses, b.host.addresses)
+		slices.Equal(a.ControlPlane, b.ControlPlane) && slices.Equal(a.host.addresses, b.host.addresses) &&
+		slices.Equal(a.SecondaryAddresses, b.SecondaryAddresses)
 }

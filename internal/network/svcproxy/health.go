@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"net"
 	"net/http"
+	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -31,6 +33,8 @@ type healthPorts struct {
 	netNS    string
 	open     map[uint16]*healthPort
 	problems []Problem
+	// addresses has the addresses that serve node ports.
+	addresses atomic.Pointer[[]netip.Addr]
 }
 
 type healthPort struct {
@@ -87,12 +91,21 @@ func (h *healthPorts) listen(port uint16, answer *healthAnswer) (*healthPort, er
 	}
 	p := &healthPort{done: make(chan struct{})}
 	p.server = http.Server{Handler: p, ReadTimeout: healthTimeout, WriteTimeout: healthTimeout, MaxHeaderBytes: 8 << 10}
+	p.server.ConnState = h.closeUnserved
 	p.answer.Store(answer)
 	go func() {
 		defer close(p.done)
 		_ = p.server.Serve(connlimit.Listener(l, maxHealthConnections)) // returns when apply closes it
 	}()
 	return p, nil
+}
+
+// closeUnserved closes a connection to an address that serves no node ports, before its request is read.
+func (h *healthPorts) closeUnserved(c net.Conn, _ http.ConnState) {
+	at := c.LocalAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
+	if !at.IsLoopback() && !slices.Contains(*h.addresses.Load(), at) {
+		c.Close()
+	}
 }
 
 // ServeHTTP answers every path.

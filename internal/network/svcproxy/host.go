@@ -25,6 +25,7 @@ import (
 // which its own programs listen.
 type host struct {
 	addresses []netip.Prefix    // with their networks, sorted
+	own       []netip.Addr      // the addresses that other machines can reach and that Wherry has not added
 	listening map[frontend]bool // without an address: on every address
 }
 
@@ -107,6 +108,9 @@ func (o *observer) look() (host, error) {
 	for _, a := range list {
 		if a.Label != link.ServiceLabel { // no program of the host has a port there
 			h.addresses = append(h.addresses, a.Prefix)
+		}
+		if !a.HostScope && a.Prefix.Addr().IsGlobalUnicast() {
+			h.own = append(h.own, a.Prefix.Addr())
 		}
 	}
 	slices.SortFunc(h.addresses, netip.Prefix.Compare)

@@ -32,10 +32,14 @@ func (p *Proxy) PortsInUse() []PortInUse {
 	for _, s := range p.active() {
 		out = append(out, s.portsInUse()...)
 	}
-	slices.SortFunc(out, func(a, b PortInUse) int {
+	return sortedPorts(out)
+}
+
+func sortedPorts(list []PortInUse) []PortInUse {
+	slices.SortFunc(list, func(a, b PortInUse) int {
 		return cmp.Or(cmp.Compare(a.Port, b.Port), cmp.Compare(a.Protocol, b.Protocol))
 	})
-	return slices.Compact(out)
+	return slices.Compact(list)
 }
 
 func (s *state) portsInUse() (out []PortInUse) {
@@ -65,6 +69,37 @@ func (s *state) portsInUse() (out []PortInUse) {
 				out = append(out, PortInUse{port.Protocol, port.Port})
 			}
 		}
+	}
+	return out
+}
+
+// Address is an address of the machine.
+type Address struct {
+	IP netip.Addr
+	// InUse has the sorted ports of the programs and host ports that name this address.
+	InUse []PortInUse
+}
+
+// Equal reports whether the addresses and their ports are the same.
+func (a Address) Equal(b Address) bool { return a.IP == b.IP && slices.Equal(a.InUse, b.InUse) }
+
+// Addresses returns the machine's addresses, as of the last Apply or of Open.
+func (p *Proxy) Addresses() (out []Address) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	ports := map[netip.Addr][]PortInUse{}
+	for f := range p.host.listening {
+		ports[f.addr] = append(ports[f.addr], PortInUse{f.proto, f.port})
+	}
+	for _, s := range p.active() {
+		for _, h := range s.HostPorts {
+			if s.owners[frontend{h.Address, h.Protocol, h.Port}].pod {
+				ports[h.Address] = append(ports[h.Address], PortInUse{h.Protocol, h.Port})
+			}
+		}
+	}
+	for _, a := range p.host.own {
+		out = append(out, Address{IP: a, InUse: sortedPorts(ports[a])})
 	}
 	return out
 }

@@ -117,7 +117,8 @@ func dropUntranslated(cfg *Config) []nft.Rule {
 // masquerade returns the rules for connections whose answers would otherwise not return through this node.
 func masquerade(f nft.Family) []nft.Rule {
 	// Clear the mark, which the enclosing VXLAN packet would otherwise inherit.
-	rules := []nft.Rule{{nft.HasMark(masqueradeMark), nft.ClearMark(masqueradeMark), nft.Masquerade()}}
+	// The marks of VPNs have the same bit, such as wg-quick's 0xca6c, but their packets are not translated.
+	rules := []nft.Rule{{nft.Translated(), nft.HasMark(masqueradeMark), nft.ClearMark(masqueradeMark), nft.Masquerade()}}
 	if f == nft.IPv4 { // a program of the node connects to a host port at 127.0.0.1
 		rules = append(rules,
 			nft.Rule{nft.Translated(), nft.Within(nft.SourceAddr, netip.MustParsePrefix("127.0.0.0/8")), nft.Masquerade()})

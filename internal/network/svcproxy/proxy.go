@@ -37,6 +37,7 @@ type Proxy struct {
 
 	mu     sync.Mutex
 	look   func() (host, error)
+	host   host     // as of the last Apply
 	tables []*table // IPv4, IPv6
 	health healthPorts
 }
@@ -76,6 +77,9 @@ func Open(ctx context.Context, opts Options) (*Proxy, error) {
 	p.health.netNS = opts.NetNS
 	o.ignore = p.health.serves
 	p.close = func() error { return errors.Join(rules.Close(), links.Close(), o.diag.Close()) }
+	if p.host, err = o.look(); err != nil {
+		return nil, errors.Join(fmt.Errorf("open service rules: %w", err), p.close())
+	}
 	return p, nil
 }
 
@@ -109,6 +113,8 @@ func (p *Proxy) Apply(ctx context.Context, cfg Config) error {
 	for _, t := range p.tables {
 		err = errors.Join(err, t.apply(ctx, cfg, h.without(&cfg)))
 	}
+	p.host = h
+	p.health.addresses.Store(new(slices.Concat(cfg.NodeAddresses, cfg.SecondaryAddresses)))
 	p.health.apply(cfg.HealthChecks, err == nil)
 	return err
 }

@@ -121,6 +121,7 @@ func (s *input) targets(o *Service, problem func(string)) []target {
 	}
 	s.addExternal(&l, o, o.BalancerIPs, rankBalancer, problem)
 	s.addExternal(&l, o, o.ExternalIPs, rankNamed, problem)
+	s.addSecondary(&l, o)
 	if l.full {
 		problem(fmt.Sprintf("only a part is served: ports, addresses and endpoints make more than %d rules", maxElements))
 	}
@@ -141,6 +142,27 @@ func (s *input) addExternal(l *targetList, o *Service, addresses []netip.Addr, r
 			_, outside := s.ways(o, p, func(string) {})
 			outside.rank = r
 			l.add(outside, addresses)
+		}
+	}
+}
+
+// addSecondary adds the service's ports at the node's secondary addresses. The cluster has not assigned these addresses, so an
+// older host port or external IP keeps its port there.
+func (s *input) addSecondary(l *targetList, o *Service) {
+	if len(o.SecondaryNodeIPs)+len(o.SecondaryBalancerIPs) == 0 {
+		return
+	}
+	usable := func(a netip.Addr) bool { return s.family.Has(a) && s.unusable(a) == "" }
+	for i := range o.Ports {
+		p := &o.Ports[i]
+		_, outside := s.ways(o, p, func(string) {})
+		outside.rank = rankNamed
+		if p.Port != 0 && !p.Pending {
+			l.add(outside, only(o.SecondaryBalancerIPs, usable))
+		}
+		if p.NodePort != 0 {
+			outside.port = p.NodePort
+			l.add(outside, only(o.SecondaryNodeIPs, usable))
 		}
 	}
 }

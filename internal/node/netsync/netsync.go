@@ -44,6 +44,7 @@ type Proxy interface {
 	Remove(ctx context.Context) error
 	Problems() []svcproxy.Problem
 	PortsInUse() []svcproxy.PortInUse
+	Addresses() []svcproxy.Address
 	Routes(ctx context.Context) ([]svcproxy.Route, error)
 	ForgetPods(ended []netip.Addr) error
 	ForgetClients(ctx context.Context, addresses []netip.Addr) error
@@ -167,6 +168,11 @@ func (s *Syncer) Recover(ctx context.Context) error {
 
 // Run applies changes until ctx ends. Links and rules stay in the kernel.
 func (s *Syncer) Run(ctx context.Context) {
+	// The rules of an earlier noded serve these addresses, so the first source ranges must cover them.
+	machine := s.cfg.Proxy.Addresses()
+	s.mu.Lock()
+	s.view.SetMachineAddresses(machine)
+	s.mu.Unlock()
 	for _, loop := range []func(context.Context){s.syncNetwork, s.syncProxy, s.syncPolicies, s.forgetPods, s.cfg.Announce.Run} {
 		s.group.Go(func() { loop(ctx) })
 	}
@@ -207,6 +213,7 @@ func (s *Syncer) SetMembers(addresses []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.members = addresses
+	s.netChanged.Send()
 	s.proxyChanged.Send()
 }
 

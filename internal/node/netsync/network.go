@@ -20,7 +20,7 @@ func (s *Syncer) syncNetwork(ctx context.Context) {
 		s.mu.Lock()
 		cfg, ok := s.view.Network(network.Config{
 			Addresses: s.cfg.Addresses, Masquerade: true, ClusterCIDRs: prefixes(s.cluster.PodCIDR),
-			ServiceCIDRs: s.serviceRangesLocked(), LocalAddresses: s.dnsAddressesLocked(),
+			ServiceCIDRs: s.serviceRangesLocked(), LocalAddresses: s.dnsAddressesLocked(), Members: addressPorts(s.members),
 		})
 		revision := s.revision
 		unrouted := s.view.UnroutedNodes()

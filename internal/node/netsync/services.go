@@ -53,6 +53,12 @@ func (s *Syncer) syncProxy(ctx context.Context) {
 			inForce = s.restrict(ctx, &cfg, restricted, inForce)
 			err = s.cfg.Proxy.Apply(ctx, cfg)
 		}
+		machine := s.cfg.Proxy.Addresses()
+		s.mu.Lock()
+		if s.view.SetMachineAddresses(machine) {
+			s.proxyChanged.Send()
+		}
+		s.mu.Unlock()
 		s.metrics.applied(began, changed, err)
 		s.progress.tried(&s.progress.proxy, revision, err)
 		if err != nil {

@@ -24,6 +24,7 @@ type slowProxy struct {
 
 func (p *slowProxy) Apply(context.Context, svcproxy.Config) error { return <-p.result }
 func (p *slowProxy) Problems() []svcproxy.Problem                 { return nil }
+func (p *slowProxy) Addresses() []svcproxy.Address                { return nil }
 func (p *slowProxy) PortsInUse() []svcproxy.PortInUse             { return nil }
 func (p *slowProxy) ReportRules(revision uint64)                  { p.reported = append(p.reported, revision) }
 

@@ -64,6 +64,7 @@ func (s *Syncer) restrict(ctx context.Context, cfg *svcproxy.Config, want []netp
 		if service := cfg.Services.Get(b.Name); service != nil {
 			closed := *service
 			closed.BalancerIPs = nil
+			closed.SecondaryBalancerIPs = nil
 			cfg.Services = cfg.Services.With(closed)
 		}
 	}

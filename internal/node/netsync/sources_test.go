@@ -31,6 +31,7 @@ type twoTables struct {
 }
 
 func (k *twoTables) Problems() []svcproxy.Problem     { return nil }
+func (k *twoTables) Addresses() []svcproxy.Address    { return nil }
 func (k *twoTables) PortsInUse() []svcproxy.PortInUse { return nil }
 func (k *twoTables) ReportRules(uint64)               {}
 

@@ -63,6 +63,7 @@ func (v *View) Reset() {
 		services: &v.services,
 		slices:   &v.slices,
 		settings: &v.settings,
+		machine:  v.rules.machine,
 		outdated: map[Name]bool{},
 		oversize: map[Name]bool{},
 	}

@@ -24,6 +24,12 @@ type nodeSet struct {
 // self returns this node's object, or nil if it is not known.
 func (c *nodeSet) self() *corev1.Node { return c.byName[c.own] }
 
+// advertises reports whether an address is an advertised address of this node.
+func (c *nodeSet) advertises(a netip.Addr) bool {
+	self := c.self()
+	return self != nil && slices.Contains(internalIPs(self), a)
+}
+
 // podRanges returns the pod ranges of this node, or nil until ranges are assigned.
 func (c *nodeSet) podRanges() []netip.Prefix {
 	if self := c.self(); self != nil {

@@ -76,9 +76,12 @@ func (v *View) Policies(addresses map[string][]netip.Addr) netpolicy.Config {
 
 // Balancers returns the load balancers that accept only some clients, sorted by name.
 func (v *View) Balancers() (out []netpolicy.Balancer) {
+	v.rules.updateSecondary()
 	for _, n := range slices.SortedFunc(maps.Keys(v.services.restricted), compare) {
 		if s := v.services.restricted[n]; balancerPairs(s) <= maxPairs { // otherwise it has no endpoints
-			out = append(out, balancer(s))
+			b := balancer(s)
+			b.Addresses = append(b.Addresses, v.rules.secondaryBalancerIPs(s)...)
+			out = append(out, b)
 		}
 	}
 	return out

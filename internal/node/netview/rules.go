@@ -28,6 +28,8 @@ type ruleCache struct {
 	// peers and balancing are nil while they are outdated.
 	peers     []netip.Addr
 	balancing *balancing
+	// machine has the machine's addresses, and secondary those that services use. secondary is outdated with balancing.
+	machine, secondary []svcproxy.Address
 }
 
 // outdateService marks a service as outdated, and the state of the load balancers if the service is a load balancer.
@@ -55,13 +57,15 @@ func (c *ruleCache) outdateAddresses() {
 func (c *ruleCache) update(cfg *svcproxy.Config) {
 	if c.peers == nil {
 		c.peers = c.nodes.peerAddresses()
-		for n, s := range c.services.byName { // the nodes and the settings decide which external IPs are allowed
-			if len(s.Spec.ExternalIPs) > 0 {
+		for n, s := range c.services.byName { // the nodes and the settings decide on external IPs and secondary addresses
+			if len(s.Spec.ExternalIPs) > 0 || c.services.balancers[n] != nil {
 				c.outdated[n] = true
 			}
 		}
 	}
 	cfg.Peers = c.peers
+	c.updateSecondary()
+	cfg.SecondaryAddresses = c.secondaryIPs()
 	c.render()
 	cfg.Services = c.rendered
 	if c.balancing == nil {
@@ -95,6 +99,10 @@ func (c *ruleCache) service(s *corev1.Service) svcproxy.Service {
 	}
 	if len(out.ClusterIPs) == 0 {
 		out.ClusterIPs = addresses([]string{s.Spec.ClusterIP})
+	}
+	if s.Spec.Type != corev1.ServiceTypeClusterIP {
+		out.SecondaryNodeIPs = c.secondaryIPs()
+		out.SecondaryBalancerIPs = c.secondaryBalancerIPs(s)
 	}
 	out.ExternalIPs, out.Omitted = c.externalIPs(s)
 	if s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP {
@@ -130,11 +138,7 @@ func (c *ruleCache) externalIPs(s *corev1.Service) (allowed []netip.Addr, refuse
 
 // isNodeAddress reports whether this node or another node has an address. peers must be up to date.
 func (c *ruleCache) isNodeAddress(a netip.Addr) bool {
-	if slices.Contains(c.peers, a) {
-		return true
-	}
-	self := c.nodes.self()
-	return self != nil && slices.Contains(internalIPs(self), a)
+	return slices.Contains(c.peers, a) || c.nodes.advertises(a)
 }
 
 // healthChecks counts the ready endpoints on this node for each service with a healthCheckNodePort.

@@ -106,7 +106,8 @@ func (c *Config) Flags(f *pflag.FlagSet) {
 	f.StringVar(&c.path, "config", configFile, "configuration file; each key is also a flag")
 	f.StringVar(&c.Name, "name", "", "name of the node (default: the host name)")
 	f.StringVar(&c.AdvertiseAddress, "advertise-address", "", "address at which other machines reach this one, "+
-		"or an IPv4 and an IPv6 address with a comma between them (default: the only global IPv4 address, or that of the default route)")
+		"or an IPv4 and an IPv6 address with a comma between them "+
+		"(default: that of the last start, the only global IPv4 address, or that of the default route)")
 	f.StringVar(&c.AdvertiseInterface, "advertise-interface", "",
 		"network interface whose current IPv4 address is advertised, on a machine with several; advertise-address takes precedence")
 	f.StringSliceVar(&c.NodeLabels, "node-labels", nil, "labels (KEY=VALUE) with which the Node is created; an existing Node keeps its own")
@@ -245,7 +246,9 @@ func canAdvertise(a netip.Addr) bool {
 }
 
 // OwnAddress returns the address that the machine has now, for a node without advertise-address.
-func (c *Config) OwnAddress() (netip.Addr, error) { return daemon.OwnAddress(c.AdvertiseInterface) }
+func (c *Config) OwnAddress() (netip.Addr, error) {
+	return daemon.OwnAddress(c.AdvertiseInterface, c.DataDir)
+}
 
 var dnsName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/node"
 	"github.com/wherry-project/wherry/internal/node/disk"
 )
@@ -45,7 +46,7 @@ func PodFiles() []string {
 // IdentityFiles returns the names in the data directory that tie the node to its cluster. The membership is last, so that an
 // interrupted `noded leave` is noticed.
 func IdentityFiles() []string {
-	return []string{"checkpoint", "checkpoint.journal", "tokens", "tokens.journal", "joining", "pki", "cluster.json"}
+	return []string{"checkpoint", "checkpoint.journal", "tokens", "tokens.journal", "joining", "pki", daemon.AddressFile, "cluster.json"}
 }
 
 // ImageFiles returns the names in the data directory that hold images.

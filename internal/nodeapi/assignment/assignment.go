@@ -77,6 +77,7 @@ var table = newIndex(
 		"metadata.name", "metadata.namespace", "metadata.uid", "metadata.creationTimestamp",
 		"metadata.labels", "spec", "status.loadBalancer",
 		"metadata.annotations[" + corev1.AnnotationLoadBalancerSourceRangesKey + "]",
+		"metadata.annotations[" + metalLBAddresses + "]", "metadata.annotations[" + oldMetalLBAddresses + "]",
 		"metadata.annotations[" + podspec.DNSAliases + "]", "metadata.annotations[" + projects.NamesAnnotation + "]",
 	}},
 	Kind{Resource: "endpointslices.discovery.k8s.io", New: empty[discoveryv1.EndpointSlice], Fields: []string{
