@@ -63,6 +63,7 @@ func (d *controld) grpcServer() *grpc.Server {
 		Authorize: d.api.Authorize,
 		As:        func(u api.User) volumeservice.Objects { return d.api.As(u) },
 		Node:      d.nodes.Client,
+		Voters:    d.voters,
 	})
 	wherryv1.RegisterClusterServer(s, d.cluster)
 	internalv1.RegisterMembershipServer(s, d.cluster)

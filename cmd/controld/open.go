@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/listeners"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	kubeversion "github.com/wherry-project/wherry/internal/base/version"
@@ -156,6 +157,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Store: d.raft, Codec: codec, Alloc: alloc.New(memberconfig.Ranges(set)),
 		LiveNode: func(node string) (time.Time, bool) { return d.nodes.LastHeartbeat(node) },
 		Computed: d.computed(),
+		Voters:   d.voters,
 	})
 	d.events = upkeep.NewEvents(d.member.Name, func(u api.User) events.Sink { return d.api.As(u) }, codec.Catalog(), d.log)
 	d.users = authn.New(authn.Config{
@@ -236,4 +238,9 @@ func (d *controld) openTransports() (err error) {
 	})
 	d.grpc = d.grpcServer()
 	return nil
+}
+
+// voters returns the number of voting members.
+func (d *controld) voters() int {
+	return len(filter.Slice(d.raft.Members(), func(m raftstore.Member) bool { return m.Voter }))
 }

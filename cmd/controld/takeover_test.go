@@ -53,6 +53,7 @@ func TestTakeover(t *testing.T) {
 
 	_ = voter.stop(syscall.SIGKILL) // the error is the signal
 	run(standby, false, "last contact: 2", "takeover", "--show")
+	run(standby, false, "nothing was changed", "takeover", "--show") // so it is still a standby
 	run(standby, false, "the API answers", "takeover", "--yes")
 	run(standby, false, "already the only member", "takeover", "--yes")
 	_, core = admin(t, voter, standby)

@@ -24,6 +24,7 @@ type serverPlugins struct {
 	authz   *authz.Authorizer
 	alloc   *alloc.Allocator
 	dynamic *dynamic.Plugins
+	voters  func() int // may be nil
 }
 
 // chain returns the steps that every write passes: the plug-ins that may modify
@@ -52,6 +53,9 @@ func (s *serverPlugins) chain(reviewed bool) admission.Chain {
 	)
 	if reviewed {
 		c = append(c, s.dynamic.Validating())
+	}
+	if s.voters != nil {
+		c = append(c, admission.ReplicationVoters(s.voters))
 	}
 	c = append(c, admission.RollbackGuard())
 	return append(c, admission.Plugin{Name: "Allocation", Admit: s.allocate, Release: s.release}, admission.Quota())

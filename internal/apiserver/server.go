@@ -42,6 +42,8 @@ type Config struct {
 	// from a node, and whether there was one. Readers of the Node and its Lease see
 	// this time, which is never stored. If LiveNode is nil, they see the stored time.
 	LiveNode func(node string) (at time.Time, ok bool)
+	// Voters returns the number of voting members. If it is nil, replicated claims get no warning about that number.
+	Voters func() int
 	// Computed holds the handlers of kinds that are not stored, by resource and
 	// group, such as "pods.metrics.k8s.io". New adds the built-in handlers.
 	Computed map[string]Computed
@@ -87,7 +89,7 @@ func New(cfg Config) *Server {
 		now:   cfg.Now,
 	}
 	s.dynamic = dynamic.New(cfg.Webhooks, s.authz, s.merge, cfg.Log)
-	plugins := &serverPlugins{authz: s.authz, alloc: cfg.Alloc, dynamic: s.dynamic}
+	plugins := &serverPlugins{authz: s.authz, alloc: cfg.Alloc, dynamic: s.dynamic, voters: cfg.Voters}
 	s.reader = &storeReader{store: s.store, codec: s.codec, now: s.now, lastHeartbeat: cfg.LiveNode}
 	s.writer = s.newWriter(plugins.chain(true))
 	s.scaler = &scaler{writer: s.writer, codec: s.codec, merge: s.merge}

@@ -115,7 +115,7 @@ func (c *clusterCommands) takeover() *cobra.Command {
 		"Continue the cluster on the standby after the loss of its voter",
 		"Continue a cluster of one voter and one standby on the standby, after the voter's machine has failed. "+
 			"Run it as root on the standby. The command shows the last contact with the voter, after which writes may be lost, "+
-			"and asks for confirmation. It is refused while the voter answers.")
+			"and what becomes of each replicated claim, and asks for confirmation. It is refused while the voter answers.")
 }
 
 func (c *clusterCommands) rotateSealingKey() *cobra.Command {

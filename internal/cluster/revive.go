@@ -122,14 +122,22 @@ func UnverifiedVolumes(snap *store.Snapshot, revived uint64) ([]store.Change, er
 		} else if !held {
 			continue
 		}
-		kind, _ := snap.Codec().Kinds().Of(v) // the codec has decoded the volume
-		marked, err := kind.Record(next)
+		change, err := putVolume(snap, next)
 		if err != nil {
 			return nil, err
 		}
-		changes = append(changes, store.Change{Op: store.Put, Key: marked.Key, Record: marked})
+		changes = append(changes, change)
 	}
 	return changes, nil
+}
+
+func putVolume(snap *store.Snapshot, v *corev1.PersistentVolume) (store.Change, error) {
+	kind, _ := snap.Codec().Kinds().Of(v) // the codec has decoded the volume
+	encoded, err := kind.Record(v)
+	if err != nil {
+		return store.Change{}, err
+	}
+	return store.Change{Op: store.Put, Key: encoded.Key, Record: encoded}, nil
 }
 
 // Known returns the identity of the member with the given key, as the Founder of a restored

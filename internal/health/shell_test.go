@@ -132,6 +132,7 @@ func (c *testCluster) serve(address string) (stop func()) {
 	admin := func(context.Context) (api.User, error) { return testcluster.Admin, nil }
 	wherryv1.RegisterHistoryServer(rpc, historyService{c.history()})
 	wherryv1.RegisterVolumesServer(rpc, &volumeservice.Service{
+		Voters:    func() int { return 3 },
 		Identify:  admin,
 		Authorize: c.api.Authorize,
 		As:        func(u api.User) volumeservice.Objects { return c.api.As(u) },

@@ -4,10 +4,11 @@ import (
 	"bytes"
 	"fmt"
 	"os"
-	"slices"
+	"strings"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/drbdversion"
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -18,8 +19,8 @@ type replicaSupport struct {
 	root     string
 	lookPath func(program string) (string, error)
 
-	// unlisted has the modules that the kernel's lists of modules lacked when the lists had this modification time.
-	unlisted []string
+	// modules has the lines about the needed modules from the kernel's lists, when the lists had this modification time.
+	modules  string
 	modified time.Time
 }
 
@@ -34,31 +35,40 @@ func (s *replicaSupport) check() string {
 			return program + " is missing: install the package drbd-utils"
 		}
 	}
-	for _, module := range s.unlistedModules(release) {
-		if _, err := os.Stat(beneath.Join(s.root, "sys", "module", module)); err != nil {
+	modules := s.listedModules(release)
+	for _, module := range []string{"drbd", "wireguard"} {
+		_, err := os.Stat(beneath.Join(s.root, "sys", "module", module))
+		if err != nil && !strings.Contains(modules, "/"+module+".ko") {
 			return fmt.Sprintf("the kernel lacks the module %s: run `wherry doctor` on the node", module)
 		}
+	}
+	if err := drbdversion.Check(line(beneath.Path(s.root, "proc/drbd")), modules); err != nil {
+		return err.Error()
 	}
 	return claims.ReplicasSupported
 }
 
-// unlistedModules returns the needed modules that are neither installed nor built in. The lists are large, so it reads them only
-// after they have changed.
-func (s *replicaSupport) unlistedModules(release string) []string {
-	needed := []string{"drbd", "wireguard"}
+// listedModules returns the lines about DRBD and WireGuard from the lists of installed and built-in modules. The lists are large, so it
+// reads them only after they have changed.
+func (s *replicaSupport) listedModules(release string) string {
 	dir := beneath.Join(s.root, "lib", "modules", release)
 	info, err := os.Stat(beneath.Path(dir, "modules.dep"))
 	if err != nil {
-		return needed
+		return ""
 	}
 	if info.ModTime().Equal(s.modified) {
-		return s.unlisted
+		return s.modules
 	}
+	var found []byte
 	for _, name := range []string{"modules.dep", "modules.builtin"} {
 		list, _ := os.ReadFile(beneath.Path(dir, name)) // a list that cannot be read has no modules
-		needed = slices.DeleteFunc(needed, func(module string) bool { return bytes.Contains(list, []byte("/"+module+".ko")) })
+		for entry := range bytes.Lines(list) {
+			if bytes.Contains(entry, []byte("/drbd")) || bytes.Contains(entry, []byte("/wireguard")) {
+				found = append(found, entry...)
+			}
+		}
 	}
-	s.unlisted = needed
+	s.modules = string(found)
 	s.modified = info.ModTime()
-	return needed
+	return s.modules
 }

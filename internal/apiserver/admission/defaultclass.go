@@ -23,13 +23,17 @@ const (
 // means a volume without a class.
 func defaultStorageClass(r *Request) error {
 	claim, ok := r.Object.(*corev1.PersistentVolumeClaim)
-	if !ok || !r.createsObject() || claim.Spec.StorageClassName != nil {
+	if !ok || !r.createsObject() {
 		return nil
 	}
-	if _, ok := claim.Annotations[corev1.BetaStorageClassAnnotation]; ok {
+	return setDefaultClass(r.Snapshot, claim)
+}
+
+func setDefaultClass(s *store.Snapshot, claim *corev1.PersistentVolumeClaim) error {
+	if _, ok := claim.Annotations[corev1.BetaStorageClassAnnotation]; ok || claim.Spec.StorageClassName != nil {
 		return nil
 	}
-	name, err := DefaultStorageClass(r.Snapshot)
+	name, err := DefaultStorageClass(s)
 	claim.Spec.StorageClassName = name
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -71,4 +72,41 @@ func isForced(v, old *corev1.PersistentVolume) bool {
 	r, _ := claims.ReplicationOf(v)
 	forced, err := claims.Forced(old, r.Primary)
 	return err == nil && sameReplication(v, forced)
+}
+
+// ReplicationVoters returns the plug-in that warns about new replicated claims in a cluster that cannot lose a voter.
+func ReplicationVoters(voters func() int) Plugin {
+	return Plugin{Name: "ReplicationVoters", Admit: Only(func(r *Request) error {
+		replicated, err := createsReplicatedClaim(r)
+		if err != nil || !replicated {
+			return err
+		}
+		if warning := claims.FreezeWarning(voters()); warning != "" {
+			r.Warnings = append(r.Warnings, warning)
+		}
+		return nil
+	})}
+}
+
+// createsReplicatedClaim also looks at StatefulSets, because no person sees the warnings that their controller gets.
+func createsReplicatedClaim(r *Request) (bool, error) {
+	if !r.createsObject() {
+		return false, nil
+	}
+	var created []corev1.PersistentVolumeClaim
+	switch o := r.Object.(type) {
+	case *corev1.PersistentVolumeClaim:
+		created = append(created, *o)
+	case *appsv1.StatefulSet:
+		created = o.Spec.VolumeClaimTemplates
+	}
+	for _, claim := range created {
+		if err := setDefaultClass(r.Snapshot, &claim); err != nil {
+			return false, err
+		}
+		if class, err := StorageClassOf(r.Snapshot, &claim); err != nil || claims.Replicates(class) {
+			return err == nil, err
+		}
+	}
+	return false, nil
 }

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -97,10 +98,12 @@ func (s *survivor) prepare(keys *pki.KeyPair) error {
 	return err
 }
 
-// standAlone makes the member the only one, together with further changes, in one atomic step. It returns the revision at
-// which the cluster continues.
+// standAlone makes the member the only one, together with further changes, in one atomic step. They replace its own
+// changes of the same records. It returns the revision at which the cluster continues.
 func (s *survivor) standAlone(address string, also ...store.Change) (uint64, error) {
-	s.alone.Changes = append(s.alone.Changes, also...)
+	for _, c := range also {
+		s.alone.Changes = append(slices.DeleteFunc(s.alone.Changes, func(own store.Change) bool { return own.Key == c.Key }), c)
+	}
 	if _, err := s.State().Apply(s.alone); err != nil {
 		return 0, err
 	}

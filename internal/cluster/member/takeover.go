@@ -55,11 +55,6 @@ func (t Takeover) Run(ctx context.Context) (alone bool, err error) {
 	if err := t.refuseRunning(ctx, m.Peers[0]); err != nil {
 		return false, err
 	}
-	t.printLosses(m.Peers[0])
-	if ok, err := t.Ask(); err != nil || !ok {
-		fmt.Fprintln(t.Out, "nothing was changed")
-		return false, err
-	}
 	paused, err := pause(t.DataDir)
 	if err != nil {
 		return false, err
@@ -69,8 +64,8 @@ func (t Takeover) Run(ctx context.Context) (alone bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	err = errors.Join(t.apply(ctx, s), s.Close())
-	return err == nil, err
+	alone, err = t.askAndApply(ctx, s)
+	return alone, errors.Join(err, s.Close())
 }
 
 var errNotTwo = errors.New("a takeover is for exactly one voter and one standby, and this cluster has other members: " +
@@ -89,7 +84,7 @@ func (t Takeover) refuseRunning(ctx context.Context, voter string) error {
 	return ctx.Err() // an interrupted check proves nothing
 }
 
-func (t Takeover) printLosses(voter string) {
+func (t Takeover) printLosses(voter string, claims []string) {
 	var contact string
 	if at, err := LastContact(t.DataDir); err != nil {
 		contact = fmt.Sprintf("unknown (%v)", err)
@@ -101,9 +96,12 @@ this member:  %s, the standby
 voter:        %s does not answer
 last contact: %s
 may be lost:  writes that the voter accepted after the last contact
-
-Make sure that the voter's machine is off. If it is only cut off, it and its pods keep running until it reaches this machine.
 `, t.Member.Settings.ClusterID, t.Member.ID, voter, contact)
+	for _, outcome := range claims {
+		fmt.Fprintln(t.Out, outcome)
+	}
+	fmt.Fprintln(t.Out, "\nMake sure that the voter's machine is off. "+
+		"If it is only cut off, it and its pods keep running until it reaches this machine.")
 }
 
 // open waits until controld has closed the data, and opens them.
@@ -118,36 +116,59 @@ func (t Takeover) open(ctx context.Context) (*survivor, error) {
 	}
 }
 
-// apply checks the conditions again, with the Raft data instead of member.json, and takes over.
-func (t Takeover) apply(ctx context.Context, s *survivor) error {
+// askAndApply checks the conditions again, with the Raft data instead of member.json, and takes over if the person confirms. The data
+// stay open meanwhile, so the takeover does what it has shown.
+func (t Takeover) askAndApply(ctx context.Context, s *survivor) (alone bool, err error) {
 	members := s.Members()
 	others := slices.DeleteFunc(slices.Clone(members), func(m raftstore.Member) bool { return m.ID == t.Member.ID })
 	snap := s.State().Snapshot()
 	switch {
 	case len(others) == 0:
-		return t.printAlreadyAlone()
+		return true, t.printAlreadyAlone()
 	case len(others) > 1 || !others[0].Voter || !cluster.IsStandby(snap, members, t.Member.ID):
-		return errNotTwo
+		return false, errNotTwo
 	}
 	voter := others[0]
-	if err := t.refuseRunning(ctx, voter.Address); err != nil { // it may have returned during the question
-		return err
-	}
-	nodes, err := cluster.NodesBeside(snap, voter)
+	lost, err := cluster.NodesBeside(snap, voter)
 	if err != nil {
-		return err
+		return false, err
 	}
+	here, err := cluster.NodesBeside(snap, raftstore.Member{ID: t.Member.ID, Address: t.Address})
+	if err != nil {
+		return false, err
+	}
+	claims, err := cluster.PlanTakeoverClaims(snap, here, lost, s.revision)
+	if err != nil {
+		return false, err
+	}
+	t.printLosses(voter.Address, claims.Outcomes)
+	if ok, err := t.Ask(); err != nil || !ok {
+		fmt.Fprintln(t.Out, "nothing was changed")
+		return false, err
+	}
+	if err := t.refuseRunning(ctx, voter.Address); err != nil { // it may have returned during the question
+		return false, err
+	}
+	err = t.apply(s, voter, lost, claims)
+	return err == nil, err
+}
+
+// apply takes over from the voter, beside which the given nodes run.
+func (t Takeover) apply(s *survivor, voter raftstore.Member, nodes []cluster.LocalNode, claims cluster.TakeoverClaims) error {
 	revocations, err := cluster.Revoke(nodes)
 	if err != nil {
 		return err
 	}
-	revision, err := s.standAlone(t.Address, revocations...)
+	revision, err := s.standAlone(t.Address, slices.Concat(revocations, claims.Changes)...)
 	if err != nil {
 		return err
 	}
 	fmt.Fprintf(t.Out, "done: member %s is now the only member of the cluster; revisions continue from %d\n", t.Member.ID, revision)
 	for _, n := range nodes {
 		fmt.Fprintf(t.Out, "node %s is out of service: its pods are replaced, unless they need the data of claims on it\n", n.Name)
+	}
+	if len(claims.Outcomes) > 0 {
+		fmt.Fprintln(t.Out, "`wherry status` shows the replicated claims that still wait, with their commands")
 	}
 	_, err = fmt.Fprintf(t.Out, "later: %s\n", rejoinAdvice(cluster.MemberName(voter.ID)))
 	return err

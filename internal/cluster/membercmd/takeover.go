@@ -28,7 +28,8 @@ func takeoverCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "takeover", Short: "Continue the cluster on this standby after the loss of its voter", Args: cobra.NoArgs,
 		Long: "Continue a cluster of one voter and one standby on the standby, after the voter's machine has failed. " +
-			"The command shows the last contact with the voter, after which writes may be lost, and asks for confirmation. " +
+			"The command shows the last contact with the voter, after which writes may be lost, " +
+			"and what becomes of each replicated claim, and asks for confirmation. " +
 			"It is refused while the voter answers. controld may be running here. The command may be repeated.\n\n" +
 			"The former voter cannot return with its state, and its node's pods are replaced. " +
 			"The machine can join again as the new standby, and keeps the data of its claims.",
@@ -54,10 +55,14 @@ func takeOver(ctx context.Context, cfg memberconfig.Config, ask func() (bool, er
 	address := cfg.GRPCAddress(self)
 	running := accepts(ctx, address)
 	t := member.Takeover{DataDir: cfg.DataDir, Member: m, Keys: keys, Address: address, Answers: accepts, Ask: ask, Out: out}
-	if alone, err := t.Run(ctx); err != nil || !alone {
+	switch alone, err := t.Run(ctx); {
+	case err != nil:
 		return err
-	}
-	if !running {
+	case !alone && running:
+		return awaitResuming(ctx, address)
+	case !alone:
+		return nil
+	case !running:
 		_, err := fmt.Fprintln(out, "next: start controld here")
 		return err
 	}
@@ -78,6 +83,18 @@ func accepts(ctx context.Context, address string) bool {
 	}
 	_ = conn.Close() // nothing was sent
 	return true
+}
+
+// awaitResuming waits until this machine's controld has ended its pause, so that a further command finds it running.
+func awaitResuming(ctx context.Context, address string) error {
+	ctx, cancel := context.WithTimeout(ctx, resumeTimeout)
+	defer cancel()
+	for !accepts(ctx, address) {
+		if !wake.Sleep(ctx, 100*time.Millisecond) {
+			return fmt.Errorf("controld has not resumed yet; see `journalctl -u controld`: %w", ctx.Err())
+		}
+	}
+	return nil
 }
 
 // awaitServing waits until this machine's controld has the current state.

@@ -71,9 +71,7 @@ func (c replicatedClaim) available(node string) bool {
 
 // promotable reports whether `wherry volume promote` accepts the replica on a node.
 func (c replicatedClaim) promotable(node string) bool {
-	report := c.Reports[node]
-	complete := node == c.Primary || c.InSync || report.Complete
-	return c.available(node) && complete && !report.DiskFailed
+	return c.available(node) && c.HasCompleteCopy(node)
 }
 
 func (c replicatedClaim) promote(node string) *remedy.Remedy {
@@ -228,7 +226,7 @@ func checkFailover(s *search) {
 		Key:     clusterKey,
 		Aspect:  aspectFailover,
 		Reason:  "NoFailover",
-		Cause:   "it has replicated claims, but fewer than three voting members, so no claim fails over while a voter is lost",
+		Cause:   "it has replicated claims, but fewer than three voting members, so they freeze while a voter with a copy is lost",
 		Advice:  "Join members until there are three; a small device with `--control-only --lead last` suffices",
 		Remedy:  joinMember(),
 		Parent:  s.find(clusterKey, aspectMembers),

@@ -92,11 +92,7 @@ var (
 
 // Faults that last.
 var (
-	death = onNode(" dies", func(t *transition, i int) bool {
-		t.cutPower(i)
-		t.nodes[i] = node{Worker: Worker{Node: names[i]}, life: dead}
-		return true
-	})
+	death     = onNode(" dies", (*transition).die)
 	diskDeath = anyOf(
 		onNode("'s disk dies", func(t *transition, i int) bool {
 			t.kernel.FailDisk(i)
@@ -122,20 +118,42 @@ var meddling = onNode(" runs drbdsetup disconnect without --force", func(t *tran
 })
 
 // person accepts the loss of writes where the volume waits for a person, and vouches that no other machine runs the volume.
-var person = onNode(" is promoted by a person", func(t *transition, i int) bool {
+var person = onNode(" is promoted by a person", func(t *transition, i int) bool { return t.needsPerson() && t.force(i) })
+
+// impatience is a person who does not wait for the nodes after a restore, although they will return.
+var impatience = onNode(" is promoted by an impatient person", func(t *transition, i int) bool {
+	return t.record.Unverified != 0 && t.force(i)
+})
+
+// takeover follows the death of the secondary, beside which the only voter has run.
+var takeover = onNode(" dies, and a person takes over beside the primary", func(t *transition, i int) bool {
+	if names[i] != t.record.Secondary || !t.record.PrimaryHasAllWrites() {
+		return false
+	}
+	t.record = t.record.TakenOver(restoreEpoch)
+	return t.die(i)
+})
+
+func (t *transition) die(i int) bool {
+	t.cutPower(i)
+	t.nodes[i] = node{Worker: Worker{Node: names[i]}, life: dead}
+	return true
+}
+
+func (t *transition) force(i int) bool {
 	for j, n := range t.nodes {
 		if j != i && (t.state(j).Promoted || n.Memory.Permit == MayPromote || n.action.Op == Promote) {
 			return false
 		}
 	}
-	if !t.needsPerson() || !t.commit(replicas.Change{Kind: replicas.Force, Epoch: t.record.Epoch, Target: names[i]}, "the person's ") {
+	if !t.commit(replicas.Change{Kind: replicas.Force, Epoch: t.record.Epoch, Target: names[i]}, "the person's ") {
 		return false
 	}
 	if t.denied != acceptedLoss {
 		t.declareComplete(i)
 	}
 	return true
-})
+}
 
 var (
 	// plainFaults need no older record.

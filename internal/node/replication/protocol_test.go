@@ -20,6 +20,8 @@ func TestProtocol(t *testing.T) {
 		{"two faults of a new volume", created(allFaults, allFaults)},
 		{"one fault with a third node", inSync(allFaults).withSpare()},
 		{"a person after a restore", inSync(restore, death, person)},
+		{"a takeover needs no further decision", scenario{strict: true, faults: []faults{takeover}}},
+		{"a takeover after a fault", inSync(plainFaults, takeover)},
 		{"a fault after a Drop", inSync(drop, allFaults)},
 		{"a Drop after a fault", inSync(anyOf(powerLoss, lostLink, isolation, killed, lateCall, drain), drop)},
 	}

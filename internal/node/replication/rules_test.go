@@ -67,6 +67,11 @@ var primaryRules = []rule{
 			after.Memory.Permit = MayResume
 		}
 	}), inSync(lostLink, lostLink), staleSecondary},
+	{"a Connect ends the permit", undoBegin(func(before Worker, after *Worker, a Action) {
+		if a.Op == Connect {
+			after.Memory.Permit = before.Memory.Permit
+		}
+	}), inSync(diskError, allFaults), staleSecondary},
 	{"Alone ends the Join", undo(replicas.Alone, retainJoin), inSync(lostLink), staleSecondary},
 	{"Alone yields to a wanted secondary", accept(notReady, replicas.Alone), inSync(drain), livelock},
 	{"Alone follows a failure of the peer's disk", pretend(func(_ *Worker, o *Observation) {
@@ -267,6 +272,9 @@ var restoreRules = []rule{
 			return w.Receive(r)
 		}
 	}, inSync(restore, lateRecord, cutLink), noRecovery},
+	{"Force sets Rejected",
+		undo(replicas.Force, func(before replicas.Record, after *replicas.Record) { after.Rejected = before.Rejected }),
+		inSync(replacement, atRest(restore), impatience).withSpare(), staleSecondary},
 	{"a node stores its record", func(p *protocol) {
 		p.restart = func(w Worker) Worker { return Worker{Node: w.Node, Session: w.Session} }
 	}, inSync(lostLink, killed, restore), staleSecondary},

@@ -63,6 +63,7 @@ func newBed(t *testing.T, more ...answers) *bed {
 		}))
 	}
 	b.service = &Service{
+		Voters: func() int { return 3 },
 		Identify: func(ctx context.Context) (api.User, error) {
 			return api.User{Name: strings.Join(metadata.ValueFromIncomingContext(ctx, "user"), "")}, nil
 		},

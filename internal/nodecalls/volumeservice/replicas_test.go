@@ -2,6 +2,7 @@ package volumeservice
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -184,4 +185,21 @@ func TestRepeatedPromotionIsForcedOnce(t *testing.T) {
 	_, err = stream.Recv()
 	wantError(t, err, "")
 	b.wantWrites("update data:  on n2, ")
+}
+
+func TestConversionWarnsOfTooFewVoters(t *testing.T) {
+	for _, tt := range []struct {
+		voters    int
+		off, want bool
+	}{{1, false, true}, {2, false, true}, {3, false, false}, {1, true, false}} {
+		b := newBed(t, withData(), replicaNodes("ok ok"))
+		b.controller = completeReplicas
+		b.service.Voters = func() int { return tt.voters }
+		request := &wherryv1.ReplicateVolumeRequest{Namespace: "default", Claim: "data", Off: tt.off}
+		responses, err := all(b.ReplicateVolume(t.Context(), request))
+		wantError(t, err, "")
+		if got := responses[0].GetProgress().GetWarnings(); slices.Contains(got, claims.FreezeWarning(1)) != tt.want {
+			t.Errorf("%+v: got the warnings %q", tt, got)
+		}
+	}
 }

@@ -22,6 +22,9 @@ func (s *Service) ReplicateVolume(r *wherryv1.ReplicateVolumeRequest, stream whe
 		if err := cmp.Or(checkOptionalName("node", r.GetNode()), c.mayWriteVolumes()); err != nil {
 			return err
 		}
+		if warning := claims.FreezeWarning(s.Voters()); warning != "" && !r.GetOff() {
+			c.Report.Warn(warning)
+		}
 		nodes, err := converter{c}.replicate(ctx, r)
 		if err != nil || nodes == nil {
 			return err

@@ -53,6 +53,8 @@ type Service struct {
 	As func(u api.User) Objects
 	// Node returns the client of a node.
 	Node func(name string) internalv1.NodeClient
+	// Voters returns the number of voting members.
+	Voters func() int
 
 	mu      sync.Mutex
 	streams map[string]int // by user

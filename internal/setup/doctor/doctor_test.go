@@ -27,7 +27,7 @@ func healthy() files {
 		"proc/self/ns/net":                 "->net:[1]",
 		"proc/sys/kernel/osrelease":        "6.1.0\n",
 		"lib/modules/6.1.0/modules.dep": "a/overlay.ko.xz:\na/veth.ko:\n" +
-			"a/nf_tables.ko:\na/nf_conntrack.ko:\na/nft_nat.ko:\na/vxlan.ko:\na/drbd.ko:\n",
+			"a/nf_tables.ko:\na/nf_conntrack.ko:\na/nft_nat.ko:\na/vxlan.ko:\nkernel/drbd.ko:\n",
 		"sys/module/wireguard/x": "", "usr/sbin/drbdsetup": "", "usr/sbin/drbdmeta": "",
 		"sys/module/loop/x": "",
 		"proc/net/route":    "eth0 00000000 0101A8C0 0003 0 0 0 00000000\ntun0 00000000 00000000 0001 0 0 0 00000080\n",
@@ -169,6 +169,7 @@ func TestFindings(t *testing.T) {
 		{"no drbd", files{modules: strings.Replace(healthy()[modules], "/drbd", "/no_drbd", 1)}, nil, "warning (replicas)…module drbd"},
 		{"no wireguard", files{"sys/module/wireguard/x": gone}, nil, "warning (replicas)…module wireguard"},
 		{"a member holds no copies", files{"sys/module/wireguard/x": gone}, controlOnly, ""},
+		{"DRBD 9, not loaded", files{modules: healthy()[modules] + "updates/dkms/drbd.ko:\n"}, nil, "warning (replicas)…dkms/drbd.ko…8.4"},
 		{"DRBD 9", files{"proc/drbd": "version: 9.2.12 (api:2/proto:118-122)\n"}, nil, "warning (replicas)…9.2.12…8.4"},
 		{"Linux 5", files{"proc/sys/kernel/osrelease": "5.15.0\n", "lib/modules/5.15.0/modules.dep": healthy()[modules]}, nil,
 			"warning (replicas)…Linux 5.15.0…6.1"},

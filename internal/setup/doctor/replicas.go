@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/wherry-project/wherry/internal/base/drbdversion"
 )
 
 const (
@@ -33,7 +35,7 @@ func (e *exam) replicas() {
 			}
 		}
 	}
-	e.loadedDRBD()
+	e.drbdModule(k)
 	ownDevice := strings.Contains(e.files.read("/proc/net/dev"), "wherry-replicas:")
 	if by, used := e.netNS.listener("udp", replicaPort, false); used && !ownDevice {
 		e.warn("%s has UDP port %d, which %s need: give it another port", by, replicaPort, purpose)
@@ -49,15 +51,14 @@ func tooOldForReplicas(release string) bool {
 	return strings.HasPrefix(release, "6.0.")
 }
 
-// loadedDRBD checks a module that is loaded already. noded sets the module's helper before it creates a device.
-func (e *exam) loadedDRBD() {
-	status := strings.Fields(e.files.read("/proc/drbd")) // "version:", the version, …
+// drbdModule checks the module's version and its users. noded sets the module's helper before it creates a device.
+func (e *exam) drbdModule(k runningKernel) {
+	status := e.files.read("/proc/drbd")
 	helper := strings.TrimSpace(e.files.read(helperParameter))
-	switch {
-	case len(status) < 2:
-	case !strings.HasPrefix(status[1], "8.4."):
-		e.warn("DRBD %s is loaded, but replicated claims need the kernel's own DRBD 8.4: uninstall the other module, and reboot", status[1])
-	case helper != "/bin/true" && slices.ContainsFunc(status, isConfiguredDevice):
+	switch err := drbdversion.Check(status, k.modules); {
+	case err != nil:
+		e.warn("%v", err)
+	case helper != "/bin/true" && slices.ContainsFunc(strings.Fields(status), isConfiguredDevice):
 		e.warn("another program uses DRBD, but replicated claims need the module for themselves: " +
 			"remove the resources that `drbdsetup show` lists")
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/drbdversion"
 )
 
 // A machine's devices have the minors from 0 to Minors-1. A device listens on the port FirstPort plus its minor.
@@ -105,8 +106,8 @@ func (m Module) Load(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if version, _, _ := strings.Cut(string(state), "\n"); !strings.HasPrefix(version, "version: 8.4.") {
-		return fmt.Errorf("the kernel module drbd has %s: replicated volumes need DRBD 8.4, so remove the package drbd-dkms", version)
+	if err := drbdversion.Check(string(state), ""); err != nil {
+		return err
 	}
 	events, err := Kernel{Name: "all resources"}.command(ctx, "drbdsetup", "events2", "--now", "all")
 	if err != nil {

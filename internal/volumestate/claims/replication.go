@@ -29,6 +29,16 @@ func Replicates(class *storagev1.StorageClass) bool {
 	return class != nil && class.Provisioner == LocalDriver && class.Parameters[ReplicasParameter] == "2"
 }
 
+// FreezeWarning returns the warning about a new replicated claim in a cluster with a number of voters, or "".
+func FreezeWarning(voters int) string {
+	if voters >= 3 {
+		return ""
+	}
+	return "this cluster has fewer than three voters: if a voter's machine fails, every replicated claim with a copy there freezes, " +
+		"also on the healthy machine, until the voter is back or you run `wherry cluster takeover` on a standby; " +
+		"join members until three vote, or use the class local"
+}
+
 // Replication is the state of a replicated volume in the control plane. Controllers write it with WithReplication, and nodes
 // through the calls Nodes/ChangeReplica and Nodes/ReportReplica. A user can only apply the change Force.
 type Replication struct {
@@ -149,6 +159,13 @@ func (r Replication) Has(node string) bool {
 		return false
 	}
 	return node == r.Primary || node == r.Secondary
+}
+
+// HasCompleteCopy reports whether a node of the record is known to have a complete file system on a working disk. It may be stale.
+func (r Replication) HasCompleteCopy(node string) bool {
+	report := r.Reports[node]
+	complete := node == r.Primary || r.InSync || report.Complete
+	return complete && !report.DiskFailed
 }
 
 // SecondaryReady returns the argument of [replicas.Record.Apply]. secondary is the secondary's Node, or nil if that does not exist.

@@ -47,6 +47,16 @@ func (r Record) Restored(epoch uint64) Record {
 	return r
 }
 
+// TakenOver is Restored if a person vouches that the secondary's machine is off, and gives up the writes that only it may have. The
+// record waits only for the primary's Verify, which then has the effect of Force. If the primary has stored a later record, the person
+// has decided on outdated facts, and both nodes must verify as usual.
+func (r Record) TakenOver(epoch uint64) Record {
+	r = r.Restored(epoch).degraded()
+	r.SecondaryVerified = true
+	r.Rejected = true // as for Force
+	return r
+}
+
 // OnlyOn returns the next record of a volume that keeps only the data on a node, whatever the other replicas have. Like Force, it
 // is a person's decision.
 func (r Record) OnlyOn(node string) Record {
