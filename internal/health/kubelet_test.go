@@ -114,6 +114,9 @@ func (k kubelet) stateOf(p *corev1.Pod) podState {
 		return containerState(p)
 	case mountFailure != "":
 		return podState{phase: corev1.PodPending, setUpFailure: mountFailure, waiting: "ContainerCreating"}
+	case k.unmounted != "":
+		failure := messages.MissingDisk{MountPoint: k.unmounted}
+		return podState{phase: corev1.PodPending, setUpFailure: failure.Error(), waiting: "ContainerCreating"}
 	case hasNFS && k.offline:
 		return podState{phase: corev1.PodPending, setUpFailure: "mount: no route to host", waiting: "ContainerCreating"}
 	case !k.servicesAreReady(p):

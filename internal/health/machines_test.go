@@ -54,6 +54,8 @@ type node struct {
 	trouble corev1.NodeCondition
 	// offline means that it reaches neither registries nor file servers.
 	offline bool
+	// unmounted is the mount point for which all its pods wait, or empty.
+	unmounted string
 
 	// reported is its last status, and pods has the last state of each pod, by UID.
 	reported string
@@ -95,6 +97,8 @@ func (m *machines) ssh(host, command string) error {
 		n.down = time.Time{}
 	case command == "sudo timedatectl set-ntp true" && n != nil:
 		n.vitals = assignment.Vitals{}
+	case n != nil && command == "sudo mount "+n.unmounted:
+		n.unmounted = ""
 	case command == "sudo mount -a" && n != nil && n.trouble.Reason == assignment.VolumeDirMissing:
 		n.trouble = corev1.NodeCondition{}
 	}

@@ -136,6 +136,12 @@ func nodeScenarios() []scenario {
 			cause: n1Reports(assignment.VolumeDirProblem, "True", assignment.VolumeDirMissing),
 		},
 		{
+			name:    "the disk of a host path is not mounted",
+			want:    "deployment default/app: DiskNotMounted",
+			prepare: onMachines(func(m *machines) { m.nodes["n1"].unmounted = "/mnt/usb" }),
+			cause:   applying(deployment("app", "image: good", onN1)),
+		},
+		{
 			name:  "the disk of the volumes is full",
 			want:  "node n1: VolumeDirFull",
 			cause: n1Reports(assignment.VolumeDirProblem, "True", assignment.VolumeDirFull),

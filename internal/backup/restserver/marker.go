@@ -10,10 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/fstab"
 )
 
 // Mark creates a file by which other machines can recognize the directory. The caller removes the file.
 func (s Server) Mark() (file string, err error) {
+	if err := fstab.Check(string(s)); err != nil {
+		return "", err
+	}
 	f, err := os.CreateTemp(string(s), ".wherry-probe-")
 	if failure, ok := errors.AsType[*fs.PathError](err); ok {
 		return "", fmt.Errorf("write to the directory %s: %w: mount its disk, and create the directory",

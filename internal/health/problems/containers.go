@@ -1,6 +1,7 @@
 package problems
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -104,7 +105,7 @@ func registryOf(image reference.Named) string {
 }
 
 func (t troubledPod) notCreated(container, message string) *Finding {
-	if f := t.missingConfig(message); f != nil {
+	if f := cmp.Or(t.missingDisk(message), t.missingConfig(message)); f != nil {
 		return f
 	}
 	f := &Finding{

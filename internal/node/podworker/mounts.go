@@ -10,6 +10,8 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/projects"
+	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/fstab"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
@@ -48,6 +50,11 @@ func (b configBuilder) mount(
 		source, ok := b.volumes.paths()[vm.Name]
 		if !ok {
 			return fmt.Errorf("volumeMounts %q: volume not found", vm.Name)
+		}
+		if b.volumes.hostPaths[vm.Name] { // the disk may have gone since the pod's start, and a subPath may be on another disk
+			if err := fstab.Check(beneath.Path(source, sub)); err != nil {
+				return err
+			}
 		}
 		if sub != "" {
 			source, err = b.volumes.store.SubPath(ctx, p.uid(), fmt.Sprintf("%s-%d", spec.Name, i),

@@ -10,8 +10,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/fstab"
 	"github.com/wherry-project/wherry/internal/node/storage"
 	"github.com/wherry-project/wherry/internal/volumes"
+	"github.com/wherry-project/wherry/internal/volumes/local"
 	"github.com/wherry-project/wherry/internal/volumes/nfs"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
@@ -49,6 +51,10 @@ func (t volumeTranslator) config(ctx context.Context, used map[string]bool) (vol
 			continue
 		}
 		v, err := t.volume(ctx, spec)
+		if missing := fstab.Check(pathOnNode(v)); missing != nil {
+			failed = errors.Join(missing, failed) // `wherry status` reads the beginning
+			continue
+		}
 		if err == nil && v.Files != nil {
 			files += v.Files.Size()
 			err = checkSize(files)
@@ -69,6 +75,18 @@ func (t volumeTranslator) config(ctx context.Context, used map[string]bool) (vol
 		}
 	}
 	return cfg, failed
+}
+
+// pathOnNode returns the path that a host path or a PersistentVolume of the type local names, or "".
+func pathOnNode(v volumes.Volume) string {
+	switch {
+	case v.Host != nil:
+		return v.Host.Path
+	case v.Persistent != nil && v.Persistent.Driver == local.PathsName:
+		return v.Persistent.Handle
+	default:
+		return ""
+	}
 }
 
 // shiftIDs gives the files of a volume in memory the host's IDs of the pod's users.

@@ -75,6 +75,8 @@ type podVolumes struct {
 	resizer       resizer
 	// replicated has the names of the pod's volumes that were replicated when they were mounted.
 	replicated map[string]bool
+	// hostPaths has the names of the volumes that are host paths.
+	hostPaths map[string]bool
 
 	mu     sync.Mutex
 	byName map[string]string // replaced, never modified
@@ -165,6 +167,11 @@ func (v *podVolumes) mount(ctx context.Context, p *podRecord, used map[string]bo
 	}
 	if failed != nil {
 		return nil, failed
+	}
+	for _, volume := range cfg.Volumes {
+		if volume.Host != nil {
+			v.hostPaths[volume.Name] = true
+		}
 	}
 	// A step-down bars pods, and then kills the store's users. So the pod is either among these users, or is barred now.
 	for name, pv := range v.translator(p).replicated(used) {

@@ -103,9 +103,10 @@ func Wherry() Rules {
 		Layers: []string{
 			`base/atomicfile base/beneath base/bytestream base/cache base/certparse base/connlimit base/crontab base/keyed
 			base/filecopy base/filter base/guard base/imagetag base/messages base/mounts base/prototime base/quantities base/safeyaml
-			base/wallclock base/wake base/writable routing
+			base/drbdversion base/wallclock base/wake base/writable routing
 			routecompiler/gateways/protections api/jobs api/projects routecompiler/memo volumestate/replicas routecompiler/patterns
 			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names cli/compose/project`,
+			`base/fstab`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/dialerr base/level base/outbound base/seal base/telemetry base/version pki
 			routecompiler/gateways/routes apiserver/descriptors apiserver/satoken backup/restserver backup/sandbox

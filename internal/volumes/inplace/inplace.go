@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/fstab"
 	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/base/mounts"
 )
@@ -65,7 +66,7 @@ type Tree struct {
 
 // Open opens a directory for a backup.
 func (d *Directories) Open(path string) (*Tree, error) {
-	if err := d.checkPath(path); err != nil {
+	if err := cmp.Or(d.checkPath(path), fstab.Check(path)); err != nil {
 		return nil, err
 	}
 	table, err := mountinfo.GetMounts(nil)
@@ -110,6 +111,9 @@ type State struct {
 // Inspect describes a path, and returns an error if Replace would refuse it. The mounts and processes of the pods with the given UIDs
 // do not count.
 func (d *Directories) Inspect(path string, stoppedPods []string) (State, error) {
+	if err := fstab.Check(path); err != nil {
+		return State{}, err
+	}
 	table, err := mountinfo.GetMounts(nil)
 	if err != nil {
 		return State{}, err

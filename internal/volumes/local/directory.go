@@ -11,10 +11,11 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/fstab"
 	"github.com/wherry-project/wherry/internal/base/writable"
 )
 
-// ErrNoDirectory means that the directory of the volumes has been in use, and is missing now.
+// ErrNoDirectory means that the directory of the volumes has been in use and is missing now, or that its disk is not mounted.
 var ErrNoDirectory = errors.New("the disk of the volumes is missing")
 
 // record is the content of Options.Record.
@@ -68,6 +69,8 @@ func (d *directory) ensure(restore bool) error {
 		}
 	} else if d.prepared {
 		return nil
+	} else if err := fstab.Check(d.files.root); err != nil { // the disk would cover the first volumes
+		return fmt.Errorf("%w: %w", ErrNoDirectory, err)
 	}
 	if err := d.prepare(); err != nil {
 		return fmt.Errorf("prepare the directory of local volumes: %w", err)

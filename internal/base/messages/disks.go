@@ -1,0 +1,40 @@
+package messages
+
+import (
+	"strconv"
+	"strings"
+)
+
+// MissingDisk is the error about a path whose disk is not mounted.
+type MissingDisk struct {
+	MountPoint string
+	// ByUnit means that a mount unit has the mount point, and /etc/fstab does not.
+	ByUnit bool
+}
+
+const missingDiskMark = "the disk at "
+
+// Error implements error.
+func (d MissingDisk) Error() string {
+	return missingDiskMark + strconv.Quote(d.MountPoint) + " is not mounted: mount it or, to go on without it, " + d.Removal()
+}
+
+// Removal says how to make the machine forget the disk.
+func (d MissingDisk) Removal() string {
+	if d.ByUnit {
+		return "remove its mount unit and run `systemctl daemon-reload`"
+	}
+	return "remove it from /etc/fstab and run `systemctl daemon-reload`"
+}
+
+// ParseMissingDisk reports whether a message begins with a [MissingDisk], and returns that error.
+func ParseMissingDisk(message string) (MissingDisk, bool) {
+	quoted, _ := strconv.QuotedPrefix(strings.TrimPrefix(message, missingDiskMark)) // after an error, nothing matches below
+	point, _ := strconv.Unquote(quoted)
+	for _, d := range []MissingDisk{{MountPoint: point}, {MountPoint: point, ByUnit: true}} {
+		if strings.HasPrefix(message, d.Error()) {
+			return d, true
+		}
+	}
+	return MissingDisk{}, false
+}

@@ -1,0 +1,14 @@
+package messages
+
+import "testing"
+
+func TestMissingDisk(t *testing.T) {
+	for _, want := range []MissingDisk{{MountPoint: "/mnt/usb"}, {MountPoint: `/a "b"`, ByUnit: true}} {
+		if got, ok := ParseMissingDisk(want.Error() + "\nanother error"); got != want || !ok {
+			t.Errorf("got %#v, %v; want %#v", got, ok, want)
+		}
+		if got, ok := ParseMissingDisk("a tenant's text: " + want.Error()); ok {
+			t.Errorf("found %#v in the middle of a message", got)
+		}
+	}
+}
