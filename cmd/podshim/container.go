@@ -20,6 +20,7 @@ type container struct {
 	once    bool // StdinOnce
 
 	log     *shim.Log
+	journal *shim.Journal // may be nil
 	sources []*shim.Output
 	out     fanout
 	owner   *owner // nil without AwaitAttach
@@ -74,9 +75,7 @@ func (s *server) create(req *shim.Request) (*shim.Record, error) {
 		if c.owner != nil {
 			c.owner.hurry()
 		}
-		if c.log != nil {
-			c.log.Close()
-		}
+		c.closeLog()
 		s.cleanContainer(c)
 		s.mu.Lock()
 		delete(s.containers, c.id)
@@ -114,6 +113,13 @@ func (s *server) start(c *container, cr *shim.Create) (*shim.Record, <-chan sysc
 			return nil, nil, err
 		}
 		c.log = log
+	}
+	if len(cr.Journal) > 0 {
+		journal, err := shim.OpenJournal(shim.JournalSocket, cr.Journal)
+		if err != nil {
+			return nil, nil, err
+		}
+		c.journal = journal
 	}
 	cr.Launch.Op = shim.OpCreate
 	run, err := s.launch(&cr.Launch, cr.TTY, cr.Stdin)

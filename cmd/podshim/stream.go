@@ -30,9 +30,7 @@ func (c *container) pump(f *os.File, stream shim.Stream) {
 			n, err := out.Read(buf)
 			if n > 0 {
 				if c.log != nil {
-					// A log that cannot be written must not block the program; the log itself
-					// records what was lost.
-					_, _ = c.log.Write(lines.Append(buf[:n], time.Now()))
+					c.writeLog(lines.Append(buf[:n], time.Now()))
 				}
 				c.out.send(stream, buf[:n])
 				if c.owner != nil {
@@ -45,11 +43,28 @@ func (c *container) pump(f *os.File, stream shim.Stream) {
 		}
 		if c.log != nil {
 			if rest := lines.Flush(time.Now()); len(rest) > 0 {
-				_, _ = c.log.Write(rest)
+				c.writeLog(rest)
 			}
 		}
 		f.Close()
 	}()
+}
+
+func (c *container) writeLog(lines []byte) {
+	// A log that cannot be written must not block the program; the log itself records what was lost.
+	_, _ = c.log.Write(lines)
+	if c.journal != nil {
+		c.journal.Send(lines)
+	}
+}
+
+func (c *container) closeLog() {
+	if c.log != nil {
+		c.log.Close()
+	}
+	if c.journal != nil {
+		c.journal.Close()
+	}
 }
 
 // drain waits until the ended program's complete output is in the log.
@@ -64,9 +79,7 @@ func (c *container) drain() {
 	}
 	c.stdin = nil
 	c.stdinMu.Unlock()
-	if c.log != nil {
-		c.log.Close()
-	}
+	c.closeLog()
 }
 
 // fanout distributes a program's output to the attached clients.

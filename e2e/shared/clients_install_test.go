@@ -46,6 +46,7 @@ func TestInstall(t *testing.T) {
 				"man/man1/wherry.1.gz man/man8/controld.8.gz man/man8/noded.8.gz doc/wherry/copyright " +
 				"wherry/controld.yaml wherry/noded.yaml wherry/files",
 			tt.systemd + "/": "system/controld.service system/noded.service system/wherry-pods.service system-generators/wherry " +
+				"system/wherry-stop-order.target " +
 				"network/05-wherry.network networkd.conf.d/50-wherry.conf",
 		} {
 			for file := range strings.FieldsSeq(files) {

@@ -104,6 +104,14 @@ func (h host) booted() {
 	h.await("systemctl is-system-running | grep -E 'running|degraded'")
 }
 
+// reboot returns when noded runs again.
+func (h host) reboot() {
+	h.t.Helper()
+	h.run("touch /run/former-boot")
+	_, _ = h.try("systemctl reboot") // may be killed by the reboot
+	h.await("[[ ! -e /run/former-boot ]]; systemctl is-active noded")
+}
+
 // state lists the host's links, addresses, routes, rules, mounts, cgroups, units, processes and
 // files. It omits the records of apt, dpkg and systemd, and the user's cache of the API.
 func (h host) state() []string {

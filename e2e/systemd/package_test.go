@@ -29,7 +29,7 @@ spec:
   containers:
   - name: main
     image: ` + image + `
-    command: [sh, -c, "echo precious >>/data/starts; sync; trap 'exit 0' TERM; sleep 1000000 & wait"]
+    command: [sh, -c, "echo precious | tee -a /data/starts; sync; trap 'exit 0' TERM; sleep 1000000 & wait"]
     volumeMounts: [{name: data, mountPath: /data}]
   volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
 ---
@@ -73,6 +73,10 @@ func TestPackage(t *testing.T) {
 	createAndJoin(h1, h2)
 	h1.await("wherry image import /mnt/busybox.tar --node h2; wherry apply -f /mnt/counter.yaml")
 	h1.await("wherry exec counter -- grep precious /data/starts")
+	h2.await("journalctl -o cat POD_NAMESPACE=default POD_NAME=counter CONTAINER_NAME=main | grep -x precious")
+
+	step("the unit of controld")
+	checkConfined(h1)
 
 	// Nothing that follows may restart a pod, and the pods' old shims must work with the new podrun.
 	const processes = `for p in /proc/[0-9]*; do if grep -qs wherry-pods $p/cgroup; then echo $p $(cat $p/comm); fi; done |
@@ -107,9 +111,7 @@ func TestPackage(t *testing.T) {
 	undisturbed()
 
 	step("reboot")
-	h2.run("touch /run/former-boot")
-	_, _ = h2.try("systemctl reboot") // may be killed by the reboot
-	h2.await("[[ ! -e /run/former-boot ]]; systemctl is-active noded")
+	h2.reboot()
 	h1.await("[[ $(wherry exec counter -- grep -c precious /data/starts) -ge 2 ]]")
 
 	step("purge")
@@ -176,6 +178,7 @@ func createAndJoin(h1, h2 host) {
 		h1.await("wherry wait --for=condition=Ready pod/first")
 	})
 	h2.run("mkdir /etc/wherry; echo 'data-dir: \"/data/noded\" # a disk' >/etc/wherry/noded.yaml")
+	h2.run("echo 'journal-logs: true' >>/etc/wherry/noded.yaml")
 	line := regexp.MustCompile(`wherry cluster join .*`).FindString(printed)
 	if line == "" {
 		t.Fatalf("wherry cluster create prints no command for further nodes:\n%s", printed)
@@ -184,6 +187,18 @@ func createAndJoin(h1, h2 host) {
 		h2.run(line)
 		h1.await("wherry wait --for=condition=Ready node/h2")
 	})
+}
+
+// checkConfined checks that controld's restrictions are in effect, and that the manifest folder works.
+func checkConfined(h host) {
+	h.t.Helper()
+	h.run(`systemd-analyze security --offline=true --threshold=45 /lib/systemd/system/controld.service
+		cd /proc/$(systemctl show -P MainPID controld)
+		[[ $(grep Seccomp_filters status) != $(grep Seccomp_filters /proc/1/status) && ! -w root/etc && -w root/etc/wherry ]]
+		wherry create configmap from-folder --dry-run=client -o yaml >/tmp/map.yaml
+		install -D -m 600 /tmp/map.yaml /etc/wherry/manifests/map.yaml`)
+	h.await("wherry get configmap from-folder")
+	h.run("rm -r /tmp/map.yaml /etc/wherry/manifests")
 }
 
 // restart restarts both daemons with every setting of the commented files, and checks that each

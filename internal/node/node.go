@@ -62,6 +62,8 @@ type Config struct {
 	Seeds func() []string
 	// DataDir holds the pods' directories and the checkpoint; LogDir holds the pods' logs.
 	DataDir, LogDir string
+	// JournalLogs copies the containers' logs to systemd's journal.
+	JournalLogs bool
 	// EndedLogs limits the logs that are kept of deleted pods.
 	EndedLogs endedlogs.Limits
 	// RunDir is a directory in memory, for what a full disk does not accept. It may be empty.

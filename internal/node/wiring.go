@@ -170,6 +170,7 @@ func (n *Node) newShared() *podworker.Node {
 		Addresses:       n.cfg.Addresses,
 		Dir:             filepath.Join(n.cfg.DataDir, "pods"),
 		LogDir:          n.cfg.LogDir,
+		JournalLogs:     n.cfg.JournalLogs,
 		EndedLogs:       n.endedLogs,
 		Instances:       n.instances,
 		RunDir:          n.cfg.RunDir,

@@ -96,6 +96,8 @@ type ContainerConfig struct {
 	// LogPath is the log file in the CRI format, absolute or relative to the sandbox's LogDir. If
 	// it is empty, the output goes only to Attach.
 	LogPath string `json:"logPath,omitempty"`
+	// Journal, unless empty, copies the log to systemd's journal. It has the entries' fields, as NAME=value.
+	Journal []string `json:"journal,omitempty"`
 	// StopSignal is the signal that StopContainer sends; 0 means SIGTERM.
 	StopSignal syscall.Signal `json:"stopSignal,omitempty"`
 }

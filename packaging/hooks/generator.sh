@@ -11,7 +11,14 @@ dropin() {
 }
 
 mkdir -p "$1/controld.service.d" "$1/noded.service.d"
-dropin "$(state_dir)" >"$1/controld.service.d/10-directories.conf"
+{
+	dropin "$(state_dir)"
+	echo '[Service]'
+	for file in "$(state_dir)/member" "$(setting controld admin-kubeconfig /)" "$(setting controld audit-log /)"; do
+		dir=$(realpath -m "$(dirname "$file")")
+		case $dir/ in /etc/* | /usr/*) echo "ReadWritePaths=\"-$dir\"" ;; esac
+	done
+} >"$1/controld.service.d/10-directories.conf"
 {
 	dropin "$(node_dir)" "$(setting noded log-dir /var/log/pods)" "$(setting noded kubelet-dir /var/lib/kubelet)"
 	# noded waits for the disk of the volumes, but runs the other pods if that disk has failed.

@@ -16,7 +16,7 @@ var harmlessSetting = listed(`name, advertise-address, advertise-interface, data
 	audit-log-max-days, token-auth-file, authentication-config, debug-socket
 
 	node-labels, node-taints, run-dir, log-dir, volume-dir, volume-trash-size, kubelet-dir, cgroup-root, podshim, podrun
-	resolv-conf, dns-upstream, max-pods, max-restart-delay, leave-services-timeout, journal-queries, reserved-memory
+	resolv-conf, dns-upstream, max-pods, max-restart-delay, leave-services-timeout, journal-logs, journal-queries, reserved-memory
 	reserved-pids, pod-max-pids, conntrack-max, pressure-hold, image-max-age, shutdown-grace-period
 	shutdown-grace-period-critical-pods, devices, ended-logs-max-age, ended-logs-size, replica-timeout
 

@@ -77,6 +77,7 @@ type Config struct {
 	LeaveTimeout       string   `json:"leave-services-timeout"`
 	ReplicaTimeout     string   `json:"replica-timeout"`
 	LogLevel           string   `json:"log-level"`
+	JournalLogs        bool     `json:"journal-logs"`
 	JournalQueries     bool     `json:"journal-queries"`
 
 	ReservedMemory string `json:"reserved-memory"`
@@ -119,6 +120,7 @@ func (c *Config) Flags(f *pflag.FlagSet) {
 	f.StringVar(&c.EndedLogsMaxAge, "ended-logs-max-age", "168h",
 		"how long the logs of deleted pods are kept, at least 1h; only the time in which noded runs counts")
 	f.StringVar(&c.EndedLogsSize, "ended-logs-size", "256Mi", "space that the logs of deleted pods may take, at least 1Mi; 0 keeps no logs")
+	f.BoolVar(&c.JournalLogs, "journal-logs", false, "also send the logs of containers that start from now on to systemd's journal")
 	f.BoolVar(&c.JournalQueries, "journal-queries", false, "let users who may read the node's log files also query its journal")
 	f.StringVar(&c.VolumeDir, "volume-dir", "",
 		"directory for the data of PersistentVolumeClaims with the class local (default: persistent in data-dir)")

@@ -28,6 +28,7 @@ func (c *Config) Node() (node.Config, error) {
 		Name:        c.Name,
 		DataDir:     c.DataDir,
 		LogDir:      c.LogDir,
+		JournalLogs: c.JournalLogs,
 		KubeletDir:  c.KubeletDir,
 		RunDir:      filepath.Join(c.RunDir, "status"),
 		ReplicasDir: c.ReplicasDir(),

@@ -112,3 +112,14 @@ func CleanLogs(root, pods string) error {
 	}
 	return nil
 }
+
+// journalFields returns the fields of a container's entries in the journal. The identifier cannot be that of a program of the
+// machine, such as sshd, on whose entries other programs act.
+func journalFields(pod *corev1.Pod, container string) []string {
+	return []string{
+		fmt.Sprintf("SYSLOG_IDENTIFIER=%s/%s/%s", pod.Namespace, pod.Name, container),
+		"POD_NAMESPACE=" + pod.Namespace,
+		"POD_NAME=" + pod.Name,
+		"CONTAINER_NAME=" + container,
+	}
+}

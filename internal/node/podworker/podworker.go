@@ -69,6 +69,8 @@ type Node struct {
 	// Dir has a directory for each pod (files, termination messages, the last status); LogDir has
 	// the pods' logs.
 	Dir, LogDir string
+	// JournalLogs copies the containers' logs to systemd's journal.
+	JournalLogs bool
 	// EndedLogs takes the logs of deleted pods. If it is nil, the logs are removed.
 	EndedLogs *endedlogs.Store
 	// Instances has what the pods of Compose services inherit. It may be nil.

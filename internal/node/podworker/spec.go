@@ -44,6 +44,7 @@ type configBuilder struct {
 	files         podFiles
 	volumes       *podVolumes
 	devices       podDevices
+	journalLogs   bool
 }
 
 // sandbox translates the part of the spec that all containers share.
@@ -192,6 +193,9 @@ func (b configBuilder) container(
 		LogPath:   runLog(b.files.logDir, c.name, c.starts),
 		Cwd:       spec.WorkingDir,
 		FirstID:   p.state.firstID,
+	}
+	if b.journalLogs {
+		cfg.Journal = journalFields(p.pod, c.name)
 	}
 	if cfg.Cwd == "" && img.Config.WorkingDir != "" {
 		cfg.Cwd = absolute(img.Config.WorkingDir)

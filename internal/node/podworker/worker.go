@@ -117,8 +117,10 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		nodeAddresses: n.Addresses,
 		resizer:       w.resizer,
 		replicated:    map[string]bool{},
+		hostPaths:     map[string]bool{},
 	}
 	configs := configBuilder{
+		journalLogs:   n.JournalLogs,
 		nodeName:      n.Name,
 		instances:     n.Instances,
 		nodeAddresses: n.Addresses,

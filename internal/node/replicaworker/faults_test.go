@@ -333,6 +333,22 @@ func TestStepDownAtShutdown(t *testing.T) {
 			l.expectServing(l.b, nil)
 		})
 	})
+	for i, role := range []string{"primary", "secondary"} {
+		t.Run("of the "+role+" beside the only voter", func(t *testing.T) {
+			inSync(t, func(l *lab) {
+				peer := l.all[1-i]
+				peer.setAway(i == 1) // a primary that is slow to commit Alone
+				slow := time.AfterFunc(time.Second, func() { peer.setAway(false) })
+				defer slow.Stop()
+				began := time.Now()
+				l.must(l.all[i].set.StepDown(l.t.Context()))
+				state, took := peer.state(), time.Since(began)
+				if !state.Promoted || state.Suspended || took >= peerTimeout || l.replication().InSync {
+					l.t.Errorf("the control plane would end after %v, while the peer's device is %+v", took, state)
+				}
+			})
+		})
+	}
 	t.Run("without noded, of a suspended volume", func(t *testing.T) {
 		inSync(t, func(l *lab) {
 			l.a.kill()

@@ -364,7 +364,7 @@ func (s *sandbox) startContainer(ctx context.Context, cfg runtime.ContainerConfi
 	}
 	resp, err := s.call(ctx, shim.Request{Op: shim.OpCreate, Container: cfg.ID, Create: &shim.Create{
 		TTY: cfg.TTY, Stdin: cfg.Stdin, StdinOnce: cfg.StdinOnce, AwaitAttach: cfg.AwaitAttach,
-		LogPath: log, LogMaxSize: sandboxCfg.LogMaxSize, LogMaxFiles: sandboxCfg.LogMaxFiles,
+		LogPath: log, LogMaxSize: sandboxCfg.LogMaxSize, LogMaxFiles: sandboxCfg.LogMaxFiles, Journal: cfg.Journal,
 		OwnPIDs: ownPIDs, Tracer: tracer, Devices: devices,
 		Launch: shim.Launch{
 			Op: shim.OpCreate, ID: shim.StateID(s.id, cfg.ID), Dir: dir, RunDir: s.runDir, Cgroup: beneath.Join(pod.Cgroup, cfg.ID),

@@ -62,6 +62,8 @@ type Create struct {
 	LogPath     string `json:"logPath,omitempty"`
 	LogMaxSize  int64  `json:"logMaxSize,omitempty"`
 	LogMaxFiles int    `json:"logMaxFiles,omitempty"`
+	// Journal is that of runtime.ContainerConfig.
+	Journal []string `json:"journal,omitempty"`
 	// OwnPIDs means that the container has its own PID namespace, so killing its process 1 ends all
 	// its processes.
 	OwnPIDs bool `json:"ownPIDs,omitempty"`

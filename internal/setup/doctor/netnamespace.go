@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/bits"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -54,7 +55,16 @@ func (n netNamespace) socketOwner(inode string) string {
 			}
 		}
 	}
-	return "the kernel or another program"
+	return unknownOwner
+}
+
+const unknownOwner = "the kernel or another program"
+
+// isHidden reports whether a program runs whose sockets this process may not see. Within controld's unit, that is so for noded.
+func (n netNamespace) isHidden(program string) bool {
+	return slices.ContainsFunc(n.files.glob("/proc/[0-9]*"), func(dir string) bool {
+		return strings.TrimSpace(n.files.read(dir+"/comm")) == program && n.files.link(dir+"/ns/net") == ""
+	})
 }
 
 // route returns an IPv4 route that overlaps p, and its interface. It ignores default routes, and the

@@ -42,6 +42,9 @@ func (e *exam) daemonPorts(program string, r Role) {
 	}
 	for _, port := range r.Ports {
 		by, used := e.netNS.listener("tcp", port, false)
+		if by == unknownOwner && e.netNS.isHidden(program) {
+			by = program
+		}
 		byDaemonItself := r.Joined && by == program
 		if !used || byDaemonItself {
 			continue
