@@ -84,7 +84,7 @@ func TestPostgres(t *testing.T) {
 		t.Fatal(err)
 	}
 	blank := &fixture.Postgres{Cluster: &harness.Cluster{T: t, Bed: bed}, Namespace: "default", Rows: strings.Count(rows, "\n")}
-	const noRoomYet = "no node that is ready has" // the new node may not have reported its space
+	const noRoomYet = "no node that is ready" // the new node may not have reported its space
 	blank.Volume(noRoomYet, "import", "data-postgres-0", file, "--size=512Mi")
 	blank.Start("n1", rows)
 	blank.Check("the import")

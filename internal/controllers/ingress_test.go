@@ -1,6 +1,7 @@
 package controllers_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 	"github.com/wherry-project/wherry/internal/routecompiler/view"
@@ -171,13 +173,20 @@ func TestIngressdRollsOut(t *testing.T) {
 		}
 		c.nodeWith("n1", "192.0.2.11", "v1")
 		c.ingress("web", "wherry")
-		for i, step := range []struct {
-			node, version string
-			generation    int64
-		}{{"n2", "v1", 1}, {"n3", "v0", 1}, {"n1", "v2", 2}, {"n2", "v2", 3}, {"n2", "v2", 3}, {"n2", "v1", 4}} {
+		for i, step := range []struct{ node, version, newPodOn string }{
+			{"n2", "v1", "n2"}, {"n3", "v0", "n3"}, {"n1", "v2", "n1"}, {"n2", "v2", "n2"}, {"n2", "v2", ""}, {"n2", "v1", "n2"},
+		} {
+			before := list[*corev1.Pod](c, "pods", routing.Namespace)
 			c.nodeWith(step.node, "192.0.2.1"+step.node[1:], step.version)
-			is(t, fmt.Sprint("the generation after step ", i), set().Generation, step.generation)
+			var newPodOn string
+			for _, p := range list[*corev1.Pod](c, "pods", routing.Namespace) {
+				if !slices.ContainsFunc(before, func(old *corev1.Pod) bool { return old.UID == p.UID }) {
+					newPodOn += p.Spec.NodeName
+				}
+			}
+			is(t, fmt.Sprint("the nodes with a new pod after step ", i), newPodOn, step.newPodOn)
 		}
+		is(t, "pods", len(list[*corev1.Pod](c, "pods", routing.Namespace)), 3)
 		is(t, "updated pods", set().Status.UpdatedNumberScheduled, 3)
 
 		change(c, sets, routing.Namespace, routing.Name, func(s *appsv1.DaemonSet) {
@@ -283,6 +292,13 @@ func TestIngressdRights(t *testing.T) {
 		slices.Sort(more)
 		is(t, "ingressd's rights", strings.ReplaceAll(strings.Join(more, ", "), routing.Namespace, "own"), "create default/events, "+
 			"create own/events, create own/secrets, delete own/secrets, get own/secrets, list own/secrets, update own/secrets")
+		key := must(get[*corev1.Secret](c, "secrets", routing.Namespace, routing.KeySecret)).DeepCopy()
+		key.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Secret", Name: "gone", UID: "gone"}}
+		_, err := c.api.As(ingressd).Update(t.Context(), key)
+		is(t, "ingressd may not have its key collected", errors.Is(err, apierr.ErrForbidden), true)
+		err = c.api.As(ingressd).Delete(t.Context(), api.Key{Resource: "secrets", Namespace: key.Namespace, Name: key.Name},
+			metav1.DeleteOptions{})
+		is(t, "ingressd may not delete its key", errors.Is(err, apierr.ErrForbidden), true)
 		is(t, "ingressd reads the feed", c.api.AuthorizePath(ingressd, "get", routing.FeedPath), nil)
 		c.make(&corev1.Secret{}, `{metadata: {name: lasting, namespace: wherry-ingress,
 			annotations: {kubernetes.io/service-account.name: ingressd}}, type: kubernetes.io/service-account-token}`)

@@ -92,10 +92,11 @@ func (v statusView) shows(resource, namespace string) bool {
 
 // problems returns the first problems, and the number of all that are not silenced.
 func (v statusView) problems() (first []*wherryv1.Problem, count int32) {
-	for _, p := range v.report.Problems(v.may, v.namespace) {
-		if len(first) < maxProblems {
-			first = append(first, p.Problem)
-		}
+	all := v.report.Problems(v.may, v.namespace)
+	for _, p := range problems.Limit(all, maxProblems) {
+		first = append(first, p.Problem)
+	}
+	for _, p := range all {
 		if !p.Silenced {
 			count++
 		}

@@ -70,10 +70,12 @@ func refusedBy(
 			return lacks(name, need, used, amount(name, has))
 		}
 	}
-	if rules := placement.RulesOf(&pod.Spec); !rules.Allow(node) {
+	needs := placement.NeedsOf(&pod.Spec)
+	fit := needs.On(node)
+	if fit.Excluded {
 		return predicate("NodeAffinity", "node(s) didn't match Pod's node affinity/selector")
 	}
-	if placement.Evicting(node, pod.Spec.Tolerations) != nil {
+	if !fit.Stays() {
 		return predicate("TaintToleration", "node(s) had taints that the pod didn't tolerate")
 	}
 	return nil

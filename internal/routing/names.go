@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"iter"
 	"slices"
 	"strings"
 )
@@ -36,4 +37,38 @@ func (c Config) CertificateHost(name string) *Host {
 // Covers reports whether the certificate is valid for a name in lower case, which may be a wildcard.
 func (p *KeyPair) Covers(name string) bool {
 	return slices.Contains(p.Names, name) || slices.Contains(p.Names, WildcardOf(name))
+}
+
+// MaxName is the length of the longest DNS name.
+const MaxName = 253
+
+// Covering yields the host names of listeners that cover a name or a wildcard, from the name itself to AnyHost.
+func Covering(name string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		if name != AnyHost && !yield(name) {
+			return
+		}
+		for i := max(0, len(name)-MaxName); i < len(name); i++ {
+			if name[i] == '.' && name[:i] != "*" && !yield("*"+name[i:]) {
+				return
+			}
+		}
+		yield(AnyHost)
+	}
+}
+
+// NameFilter allows or refuses names. Its keys are like the host names of listeners.
+type NameFilter map[string]bool
+
+// Allows reports whether the most specific entry for a name in lower case allows it. A name without an entry is allowed.
+func (f NameFilter) Allows(name string) bool {
+	if len(f) == 0 {
+		return true
+	}
+	for key := range Covering(name) {
+		if allowed, exists := f[key]; exists {
+			return allowed
+		}
+	}
+	return true
 }

@@ -57,6 +57,8 @@ type Listener struct {
 	Protocol ListenerProtocol `json:"protocol"`
 	// Hostname is a name in lower case, a wildcard, which matches one or more labels, or AnyHost.
 	Hostname string `json:"hostname,omitempty"`
+	// Names keeps some of the names that Hostname covers from the listener. They go to the next listener that takes them.
+	Names NameFilter `json:"names,omitempty"`
 	// KeyPairs has keys of Config.KeyPairs. A handshake gets the first certificate that is valid for its server name and
 	// that the client supports; otherwise the managed certificate of the name's Host; otherwise Managed, the first key
 	// pair, or a self-signed certificate.
@@ -107,7 +109,7 @@ func HostnameMatches(hostname, name string) bool {
 // ListenerFor returns the listener that takes a name in lower case, or nil.
 func (p *Port) ListenerFor(name string) *Listener {
 	for _, l := range p.Listeners {
-		if HostnameMatches(l.Hostname, name) {
+		if HostnameMatches(l.Hostname, name) && l.Names.Allows(name) {
 			return l
 		}
 	}

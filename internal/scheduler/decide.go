@@ -250,10 +250,12 @@ func (a *attempt) filter(n *nodeState) (reasons []string, solvable bool) {
 		!placement.Tolerated(a.tolerations, &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}) {
 		return []string{reasonUnschedulable}, false
 	}
-	if !n.open && placement.Untolerated(n.node, a.tolerations) != nil {
+	needs := placement.Needs{Rules: a.rules, Tolerations: a.tolerations}
+	fit := needs.On(n.node)
+	if fit.Taint != nil {
 		return []string{reasonTaints}, false
 	}
-	if a.rules.Restrict() && !a.rules.Allow(n.node) {
+	if fit.Excluded {
 		return []string{reasonRules}, false
 	}
 	for _, feature := range a.features {

@@ -71,11 +71,6 @@ func Untolerated(node *corev1.Node, list []corev1.Toleration) *corev1.Taint {
 	return excluding(node, list, corev1.TaintEffectNoSchedule, corev1.TaintEffectNoExecute)
 }
 
-// Evicting returns the node's first untolerated NoExecute taint, or nil.
-func Evicting(node *corev1.Node, list []corev1.Toleration) *corev1.Taint {
-	return excluding(node, list, corev1.TaintEffectNoExecute)
-}
-
 func excluding(node *corev1.Node, list []corev1.Toleration, effects ...corev1.TaintEffect) *corev1.Taint {
 	for i := range node.Spec.Taints {
 		if t := &node.Spec.Taints[i]; slices.Contains(effects, t.Effect) && !Tolerated(list, t) {
@@ -129,9 +124,6 @@ func (r *Rules) Allow(n *corev1.Node) bool {
 	ok, _ := r.required.Match(n) // the error only names malformed terms
 	return ok
 }
-
-// Restrict reports whether Allow may refuse a node.
-func (r *Rules) Restrict() bool { return r.restrict }
 
 // Prefers reports whether the pod prefers some nodes to others.
 func (r *Rules) Prefers() bool { return len(r.preferred) > 0 }

@@ -49,7 +49,9 @@ func TestPlacement(t *testing.T) {
 			}
 		}
 		rules := RulesOf(&spec)
-		allowed, start, stay := rules.Allow(n), Untolerated(n, spec.Tolerations) == nil, Evicting(n, spec.Tolerations) == nil
+		needs := Needs{Rules: rules, Tolerations: spec.Tolerations}
+		fit := needs.On(n)
+		allowed, start, stay := !fit.Excluded, fit.Taint == nil, !fit.evicts
 		if allowed != tt.allowed || start != tt.start || stay != tt.stay {
 			t.Errorf("%s: allowed %v, start %v, stay %v; want %v, %v, %v",
 				tt.name, allowed, start, stay, tt.allowed, tt.start, tt.stay)

@@ -15,29 +15,19 @@ import (
 )
 
 // nodeRules decide on which nodes the pods of a DaemonSet run.
-type nodeRules struct {
-	name        string
-	rules       placement.Rules
-	tolerations []corev1.Toleration
-}
+type nodeRules struct{ needs placement.Needs }
 
 // access says whether a pod may start on a node, and whether a running pod may stay there.
 type access struct{ starts, stays bool }
 
 func rulesOf(template *corev1.PodSpec) *nodeRules {
-	return &nodeRules{template.NodeName, placement.RulesOf(template), tolerations(template)}
+	return &nodeRules{placement.Needs{NodeName: template.NodeName, Rules: placement.RulesOf(template), Tolerations: tolerations(template)}}
 }
 
 // on returns what a node permits; nil means that the node does not exist.
 func (r *nodeRules) on(n *corev1.Node) access {
-	if n == nil {
-		return access{}
-	}
-	namesOtherNode := r.name != "" && r.name != n.Name
-	if namesOtherNode || !r.rules.Allow(n) {
-		return access{}
-	}
-	return access{placement.Untolerated(n, r.tolerations) == nil, placement.Evicting(n, r.tolerations) == nil}
+	fit := r.needs.On(n)
+	return access{fit.Starts(), fit.Stays()}
 }
 
 // tolerations returns the template's tolerations, plus tolerations for the node condition taints,

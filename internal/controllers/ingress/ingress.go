@@ -33,6 +33,7 @@ var Identity = reconcile.NewIdentity("wherry-ingress").
 	Allow("update delete", "", "configmaps", ingresses.OwnersKey.Name).
 	Allow("update", "", "configmaps", counterKey.Name).
 	Allow("update", "", "namespaces", routing.Namespace).
+	Allow("update", "", "pods").
 	Allow("create", "apps", "daemonsets").
 	Allow("update delete", "apps", "daemonsets", routing.Name).
 	Allow("create", rbacv1.GroupName, "roles rolebindings clusterroles clusterrolebindings").

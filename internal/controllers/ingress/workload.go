@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -18,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/store"
@@ -29,8 +31,6 @@ const (
 	hashAnnotation = "wherry.dev/definition"
 	// versionsAnnotation, on the DaemonSet, maps the nodes to their versions, in JSON.
 	versionsAnnotation = "wherry.dev/node-versions"
-	// upgradeAnnotation, on the pod template, changes when a node has changed its version.
-	upgradeAnnotation = "wherry.dev/node-upgrade"
 	// keyAnnotation, on the pod template, is the UID of the key's Secret. ingressd reads the key only when it starts.
 	keyAnnotation = "wherry.dev/key-uid"
 )
@@ -68,7 +68,7 @@ func (c *controller) deploy(ctx context.Context, s *store.Snapshot, forIngresses
 			}
 		case *appsv1.DaemonSet:
 			metav1.SetMetaDataAnnotation(&obj.Spec.Template.ObjectMeta, keyAnnotation, string(keyUID))
-			return followVersions(obj, nodes)
+			return c.followVersions(ctx, s, obj, nodes)
 		}
 		return nil
 	}
@@ -166,23 +166,44 @@ func overwrite(obj, definition api.Object) {
 	}
 }
 
-// followVersions records the nodes' versions, and starts a rollout if a known node has another version: noded has made a new image.
-func followVersions(set *appsv1.DaemonSet, nodes []*corev1.Node) error {
+// followVersions records the nodes' versions, and replaces the pod of each node that has another version: its noded has made a new
+// image. The template stays the same, because a node can report any version, and must not restart the pods of other nodes.
+func (c *controller) followVersions(ctx context.Context, s *store.Snapshot, set *appsv1.DaemonSet, nodes []*corev1.Node) error {
 	var known map[string]string
-	upgraded := set.UID != "" && json.Unmarshal([]byte(set.Annotations[versionsAnnotation]), &known) != nil
+	unreadable := json.Unmarshal([]byte(set.Annotations[versionsAnnotation]), &known) != nil
 	versions := map[string]string{}
+	upgraded := map[string]bool{}
 	for _, n := range nodes {
 		if version := n.Status.NodeInfo.KubeletVersion; version != "" {
 			versions[n.Name] = version
-			if before := known[n.Name]; before != "" && before != version {
-				upgraded = true
+			if unreadable || cmp.Or(known[n.Name], version) != version {
+				upgraded[n.Name] = true
 			}
 		}
 	}
-	if upgraded {
-		metav1.SetMetaDataAnnotation(&set.Spec.Template.ObjectMeta, upgradeAnnotation, strconv.FormatInt(set.Generation, 10))
+	if len(upgraded) > 0 {
+		if err := c.outdatePods(ctx, s, set, upgraded); err != nil {
+			return err
+		}
 	}
 	text, err := json.Marshal(versions)
 	set.Annotations[versionsAnnotation] = string(text)
 	return err
+}
+
+// outdatePods takes the pods on some nodes out of their revision. The DaemonSet ends each once its successor is ready.
+func (c *controller) outdatePods(ctx context.Context, s *store.Snapshot, set *appsv1.DaemonSet, nodes map[string]bool) error {
+	for r := range s.OwnedBy(set.Namespace, string(set.UID), "pods") {
+		pod := decode[corev1.Pod](s, r)
+		if !nodes[pod.Spec.NodeName] {
+			continue
+		}
+		pod = pod.DeepCopy()
+		metav1.SetMetaDataLabel(&pod.ObjectMeta, appsv1.ControllerRevisionHashLabelKey, "before-upgrade")
+		pod.ResourceVersion = "" // or a node could hold the controller up by rewriting the pod's status
+		if _, err := c.write.Update(ctx, pod); apierr.IgnoreNotFound(err) != nil {
+			return fmt.Errorf("replace pod %s: %w", pod.Name, err)
+		}
+	}
+	return nil
 }

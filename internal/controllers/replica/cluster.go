@@ -242,17 +242,17 @@ func (v *volume) podsOn(node string) []*pod {
 	return slices.DeleteFunc(slices.Clone(v.pods), func(p *pod) bool { return p.Spec.NodeName != node || podstate.Done(p.Pod) })
 }
 
-// accepts reports whether the pod or its successor may run on a node, apart from taints, resources and replicated volumes. n may
-// be nil.
-func (p *pod) accepts(n *corev1.Node) bool {
-	if n == nil {
-		return false
+// fit says whether the pod or its successor can run on a node, apart from its replicated volumes. n may be nil.
+func (p *pod) fit(n *corev1.Node) placement.Fit {
+	needs := placement.Needs{Rules: p.rules, Tolerations: p.Spec.Tolerations, Ties: p.fixed}
+	if p.pinned {
+		needs.NodeName = p.Spec.NodeName
 	}
-	if p.pinned && p.Spec.NodeName != n.Name {
-		return false
-	}
-	return p.rules.Allow(n) && !slices.ContainsFunc(p.fixed, func(r placement.Rules) bool { return !r.Allow(n) })
+	return needs.On(n)
 }
+
+// accepts is like fit, but ignores taints.
+func (p *pod) accepts(n *corev1.Node) bool { return !p.fit(n).Excluded }
 
 // controlled reports whether the pod has a controller, which replaces a deleted pod.
 func (p *pod) controlled() bool { return metav1.GetControllerOfNoCopy(p.Pod) != nil }

@@ -136,7 +136,7 @@ func (c *cluster) podObstacle(p *pod, v *volume) string {
 	case !p.controlled():
 		return fmt.Sprintf("pod %s has no controller that would start it again", p.Name)
 	}
-	if taint := placement.Untolerated(secondary, p.Spec.Tolerations); taint != nil {
+	if taint := p.fit(secondary).Taint; taint != nil {
 		return fmt.Sprintf("pod %s does not tolerate the taint %s of node %s", p.Name, taint.Key, v.Secondary)
 	}
 	return ""

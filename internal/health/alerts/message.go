@@ -5,12 +5,15 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/report"
 )
 
 const (
 	// maxText is the length of a text, in bytes, that all services accept together with its title.
 	maxText = 1700
+	// minParagraph is the length to which a paragraph is cut at most.
+	minParagraph = 160
 	// maxDetailed is the number of changes up to which a message has more than one line for each.
 	maxDetailed = 3
 )
@@ -24,10 +27,14 @@ type message struct {
 }
 
 // compose sums up changes. total includes older changes that were dropped.
-func compose(changes []Change, total int) *message {
+func compose(waiting []queued, total int) *message {
+	var changes []Change
+	for _, c := range waiting {
+		changes = append(changes, c.Change)
+	}
 	return &message{
 		Title:   title(changes, total),
-		Text:    text(changes, total),
+		Text:    text(waiting, total),
 		Changes: changes,
 		urgent:  slices.ContainsFunc(changes, Change.urgent),
 	}
@@ -63,18 +70,28 @@ func title(changes []Change, total int) string {
 	return "Wherry: " + strings.Join(parts, ", ")
 }
 
-// text has a paragraph for each change that fits, and the number of the other changes.
-func text(changes []Change, total int) string {
-	var b strings.Builder
-	shown := 0
-	for _, c := range changes {
+// text has a paragraph for each change that fits, and the number of the other changes. Neither by the number nor by the length of
+// its problems can a namespace displace another's.
+func text(changes []queued, total int) string {
+	var paragraphs []string
+	for _, c := range problems.InTurns(changes, func(c queued) string { return c.Share }) {
 		lines := c.lines()
 		if total > maxDetailed {
 			lines = lines[:1]
 		}
-		paragraph := strings.Join(lines, "\n")
+		paragraphs = append(paragraphs, strings.Join(lines, "\n"))
+	}
+	const gap = "\n\n"
+	shares := len(countShares(changes))
+	crowded := shares > 1 && len(strings.Join(paragraphs, gap)) > maxText
+	var b strings.Builder
+	shown := 0
+	for _, paragraph := range paragraphs {
+		if crowded {
+			paragraph = shorten(paragraph, max(maxText/shares-len(gap), minParagraph))
+		}
 		if b.Len()+len(paragraph) <= maxText {
-			b.WriteString(paragraph + "\n\n")
+			b.WriteString(paragraph + gap)
 			shown++
 		}
 	}
@@ -82,6 +99,18 @@ func text(changes []Change, total int) string {
 		fmt.Fprintf(&b, "%d more: see `wherry status`.", total-shown)
 	}
 	return strings.TrimSpace(b.String())
+}
+
+// shorten limits a paragraph to some bytes. It cuts only the summary, since a part of a command could do harm.
+func shorten(paragraph string, limit int) string {
+	if len(paragraph) <= limit {
+		return paragraph
+	}
+	summary, _, _ := strings.Cut(paragraph, "\n")
+	if len(summary) <= limit {
+		return summary
+	}
+	return strings.ToValidUTF8(summary[:limit-len("…")], "") + "…"
 }
 
 // lines describes a change. The first line is a summary.

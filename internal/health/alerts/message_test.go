@@ -63,7 +63,11 @@ func TestCompose(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			m := compose(tt.changes, tt.total)
+			var s State
+			for _, c := range tt.changes {
+				s.append("", c)
+			}
+			m := compose(s.Changes, tt.total)
 			if diff := cmp.Diff(tt.want, result{m.Title, m.Text, m.urgent}); diff != "" {
 				t.Errorf("compose(%v, %d) (-want +got):\n%s", tt.changes, tt.total, diff)
 			}

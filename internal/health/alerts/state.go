@@ -2,6 +2,7 @@ package alerts
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -21,7 +22,7 @@ var Key = api.Key{Resource: "alerts.internal.wherry", Name: "cluster"}
 type State struct {
 	Problems map[string]*tracked `json:"problems,omitempty"`
 	// Changes are those that some receiver lacks. The last has the number Count.
-	Changes []Change `json:"changes,omitempty"`
+	Changes []queued `json:"changes,omitempty"`
 	Count   int      `json:"count,omitempty"`
 	// Sent has the number of the last change that each receiver has got. Heartbeats have no entry.
 	Sent map[string]int `json:"sent,omitempty"`
@@ -49,6 +50,24 @@ type Change struct {
 	Returns int `json:"returns,omitempty"`
 }
 
+// queued is a change that waits for a receiver.
+type queued struct {
+	Change
+	// Share is that of the problem.
+	Share string `json:"share,omitempty"`
+	// Dropped counts the changes directly before it for which there was no room.
+	Dropped int `json:"dropped,omitempty"`
+}
+
+// countShares returns the number of changes in each share.
+func countShares(changes []queued) map[string]int {
+	counts := map[string]int{}
+	for _, c := range changes {
+		counts[c.Share]++
+	}
+	return counts
+}
+
 func newState() State {
 	return State{
 		Problems: map[string]*tracked{},
@@ -74,9 +93,18 @@ func (s *State) listens(receiver string) bool {
 	return ok
 }
 
-func (s *State) append(c Change) {
-	s.Changes = newest(append(s.Changes, c), maxChanges)
+// append adds a change. Without room, the largest share loses its oldest change, which is never the new change.
+func (s *State) append(share string, c Change) {
+	s.Changes = append(s.Changes, queued{Change: c, Share: share})
 	s.Count++
+	if len(s.Changes) <= maxChanges {
+		return
+	}
+	counts := countShares(s.Changes)
+	most := slices.Max(slices.Collect(maps.Values(counts)))
+	i := slices.IndexFunc(s.Changes, func(c queued) bool { return counts[c.Share] == most })
+	s.Changes[i+1].Dropped += s.Changes[i].Dropped + 1
+	s.Changes = slices.Delete(s.Changes, i, i+1)
 }
 
 // pending returns the message that a receiver lacks, or nil.
@@ -105,7 +133,12 @@ func (s *State) dropDelivered() {
 	s.Changes = newest(s.Changes, needed)
 }
 
-// newest returns the last n changes, or all if there are fewer.
-func newest(changes []Change, n int) []Change {
-	return changes[max(len(changes)-n, 0):]
+// newest returns what is left of the last n changes.
+func newest(changes []queued, n int) []queued {
+	first := len(changes)
+	for first > 0 && n > 0 {
+		first--
+		n -= 1 + changes[first].Dropped
+	}
+	return changes[first:]
 }

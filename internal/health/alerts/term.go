@@ -85,7 +85,7 @@ func (t *term) addWeeklyNote(snap *store.Snapshot) {
 	}
 	if note != nil {
 		note.Since = now.UTC().Format(time.RFC3339)
-		t.state.append(*note)
+		t.state.append("", *note)
 		t.state.Noted = now
 	}
 }

@@ -21,13 +21,13 @@ const (
 	// maxTracked limits the tracked problems. Further problems wait until others have ended, unless
 	// they belong to no namespace.
 	maxTracked = 500
-	// maxPerNamespace keeps one namespace from using up maxTracked.
-	maxPerNamespace = maxTracked / 10
+	// maxPerShare keeps one namespace from using up maxTracked.
+	maxPerShare = maxTracked / 10
 )
 
 // tracked is a problem that is present, or was present recently.
 type tracked struct {
-	Namespace string `json:"namespace,omitempty"`
+	Share string `json:"namespace,omitempty"`
 	// Present is the last observation, and Changed is since when. Lasted sums the earlier times of presence.
 	Present bool          `json:"present,omitempty"`
 	Changed time.Time     `json:"changed"`
@@ -84,21 +84,20 @@ func (s *State) observe(found *problems.Report, grace time.Duration, now time.Ti
 
 // track begins to track new problems as far as the limits allow, and forgets those that were silenced.
 func (s *State) track(current []problems.Problem) {
-	perNamespace := map[string]int{}
+	perShare := map[string]int{}
 	for _, t := range s.Problems {
-		perNamespace[t.Namespace]++
+		perShare[t.Share]++
 	}
 	for _, p := range current {
 		id := idOf(p.Root)
-		namespace := p.Root.Namespace
-		withinTotal := len(s.Problems) < maxTracked || namespace == "" // tenants must not crowd out the cluster's own problems
-		hasRoom := withinTotal && perNamespace[namespace] < maxPerNamespace
+		withinTotal := len(s.Problems) < maxTracked || p.Root.Namespace == "" // tenants must not crowd out the cluster's own problems
+		hasRoom := withinTotal && perShare[p.Share()] < maxPerShare
 		switch {
 		case p.Silenced:
 			delete(s.Problems, id)
 		case s.Problems[id] == nil && hasRoom:
-			s.Problems[id] = &tracked{Namespace: namespace}
-			perNamespace[namespace]++
+			s.Problems[id] = &tracked{Share: p.Share()}
+			perShare[p.Share()]++
 		}
 	}
 }
@@ -134,7 +133,7 @@ func (s *State) announce(t *tracked, p *wherryv1.Problem) {
 	beginning.Affects = report.Affected(p)
 	beginning.Advice = p.Advice
 	beginning.Remedy = report.Command(p.Remedy)
-	s.append(beginning)
+	s.append(t.Share, beginning)
 }
 
 // observeAbsent ends a problem that has stayed away for a while. The more often it has ended, the
@@ -168,7 +167,7 @@ func (s *State) observeAbsent(id string, grace time.Duration, now time.Time) {
 func (s *State) resolve(t *tracked, now time.Time) {
 	end := *t.Alert
 	end.Resolved = true
-	s.append(end)
+	s.append(t.Share, end)
 	t.Alert = nil
 	t.Changed = now
 	t.Lasted = 0

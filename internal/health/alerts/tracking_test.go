@@ -2,6 +2,7 @@ package alerts
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -151,5 +152,49 @@ func TestRemedyIsCheckedOnceBeforeItsAlert(t *testing.T) {
 	}
 	if checks != 1 || len(s.Changes) != 1 || s.Changes[0].Advice != "refused" {
 		t.Errorf("%d checks, and the changes %+v; want one change with the advice of one check", checks, s.Changes)
+	}
+}
+
+func TestOneNamespaceCannotCrowdOthersOut(t *testing.T) {
+	for _, tt := range []struct {
+		name                 string
+		before, after, bytes int
+	}{
+		{"many problems", 16, 0, 140},
+		{"one long problem", 1, 0, maxText - 20},
+		{"a flood while the receiver is down", maxChanges, 2 * maxChanges, 10},
+	} {
+		s := newState()
+		s.Sent["down"] = 0
+		flood := func(n int) {
+			for range n {
+				s.append("eve", Change{Cause: strings.Repeat("x", tt.bytes)})
+			}
+		}
+		flood(tt.before)
+		s.append("shop", Change{Object: "ingress shop/web", Cause: strings.Repeat("y", 140)})
+		s.Sent["up"] = s.Count
+		flood(tt.after)
+		s.dropDelivered()
+		if text := s.pending("down").Text; !strings.Contains(text, "shop/web") {
+			t.Errorf("%s: the text lacks shop's problem: %s", tt.name, text)
+		}
+		if m := s.pending("up"); m != nil && strings.Contains(m.Text, "shop/web") {
+			t.Errorf("%s: a receiver gets shop's problem twice", tt.name)
+		}
+	}
+}
+
+func TestVolumesCannotCrowdNodesOut(t *testing.T) {
+	found := reportOf()
+	for i := range maxTracked {
+		found.Findings = append(found.Findings, &problems.Finding{Key: api.Key{Resource: "persistentvolumes", Name: fmt.Sprint(i)}})
+	}
+	node := &problems.Finding{Key: api.Key{Resource: "nodes", Name: "n1"}}
+	found.Findings = append(found.Findings, node)
+	s := newState()
+	s.observe(found, testGrace, noon, unchecked)
+	if s.Problems[idOf(node)] == nil {
+		t.Error("the problem of a node is not tracked")
 	}
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/base/imagetag"
 )
@@ -209,24 +208,11 @@ func (c *Checker) instances(w *workload, of container, pods []*corev1.Pod) []ins
 		}
 	}
 	if !started {
-		if possible := c.possibleNodes(w); len(possible) > 0 {
+		if possible, _ := c.possibleNodes(w); len(possible) > 0 {
 			add(possible[0], "")
 		}
 	}
 	return all
-}
-
-// possibleNodes returns the connected nodes that the workload's template allows, sorted.
-func (c *Checker) possibleNodes(w *workload) []string {
-	rules := placement.RulesOf(w.spec)
-	return slices.DeleteFunc(slices.Sorted(slices.Values(c.Nodes.Nodes())), func(name string) bool {
-		node, exists := w.snap.Lookup(api.Key{Resource: "nodes", Name: name}).(*corev1.Node)
-		elsewhere := w.spec.NodeName != "" && w.spec.NodeName != name
-		if !exists || elsewhere {
-			return true
-		}
-		return !rules.Allow(node) || placement.Untolerated(node, w.spec.Tolerations) != nil
-	})
 }
 
 // compare finds out whether a container's tag has moved away from any of its instances.

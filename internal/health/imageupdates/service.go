@@ -51,7 +51,9 @@ func (w *workload) isSecluded() (bool, error) {
 	if hasPeers || len(projects.SharedNetworks(protected.Template.Labels)) > 0 || w.snap.Lookup(policy) != nil {
 		return false, nil
 	}
-	return w.boundToOneNode() && podspec.WaitsForReadiness(w.spec) && protected.DataUnprotected(w.snap.Lookup, services) == "", nil
+	written, err := protected.Writes(protected.Template, 0)
+	onePodWithClaims := err == nil && len(written) > 0 && protected.Replicas == 1
+	return onePodWithClaims && podspec.WaitsForReadiness(w.spec) && protected.DataUnprotected(w.snap.Lookup, services) == "", nil
 }
 
 // updateService updates a service of a Compose project. The engine of rollbacks returns the data of a secluded service. Of any other

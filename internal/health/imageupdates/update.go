@@ -146,9 +146,16 @@ func (u Updater) prepare(ctx context.Context, w *workload, p plan) (map[string]s
 // digest from each other, so the word of one node could put that node's own image on the others. Either of the two nodes
 // may be the node that has reported the target.
 func (u Updater) confirm(ctx context.Context, w *workload, t target, pin bool, first string) error {
-	others := slices.DeleteFunc(u.possibleNodes(w), func(name string) bool { return name == first })
-	if len(others) == 0 || w.boundToOneNode() {
+	isFirst := func(name string) bool { return name == first }
+	others, absent := u.possibleNodes(w)
+	others = slices.DeleteFunc(others, isFirst)
+	absent = slices.DeleteFunc(absent, isFirst)
+	if len(others)+len(absent) == 0 {
 		return nil
+	}
+	if len(others) == 0 { // or a node could save its lie for the other's next reboot
+		return postponement(fmt.Sprintf("node %s has to confirm the digest of %s, but is down, cordoned or under pressure; "+
+			"bring it back, or keep the workload from it by a taint", absent[0], t.image.tag))
 	}
 	name := t.image.tag
 	if pin { // the tag has left the digest
@@ -165,14 +172,6 @@ func (u Updater) confirm(ctx context.Context, w *workload, t target, pin bool, f
 		}
 	}
 	return nil
-}
-
-// boundToOneNode reports whether a protected workload has one pod, which stays with its local claims.
-func (w *workload) boundToOneNode() bool {
-	protected, _ := rollback.Of(w.Object)
-	first, _, _ := protected.Ordinals()
-	written, err := protected.Writes(protected.Template, first)
-	return err == nil && len(written) > 0 && protected.Replicas == 1
 }
 
 // pull lets a node get an image as a pod with a pull policy would.

@@ -33,20 +33,59 @@ type hostCertificate struct {
 	source string
 }
 
-// checkCertificates lists the certificate of each host, and reports those that are missing or expire.
+// checkCertificates lists the certificate of each host, and reports those that are missing or expire. No finding becomes the
+// consequence of another namespace's host, since that namespace could then hide it.
 func checkCertificates(s *search, config routing.Config) {
-	groups := firstOfGroup[string]{}
-	for _, c := range hostCertificates(s, config) {
+	list := hostCertificates(s, config)
+	lent := map[string]bool{} // the Secrets that other namespaces use, by source
+	for _, c := range list {
+		if c.secret != "" && c.secretKey().Namespace != c.owner.Namespace {
+			lent[c.source] = true
+		}
+	}
+	byOwner := firstOfGroup[api.Key]{}
+	bySource := firstOfGroup[[2]string]{}
+	for _, c := range list {
 		s.Certificates = append(s.Certificates, c.served(s.kindOf(c.owner)))
 		f := certificateTrouble(s, c)
 		if f == nil {
 			continue
 		}
 		suggestCertificate(s, f, c)
-		f.blame(s.find(c.owner, aspectCertificate))
-		groups.add(c.source, f)
+		if lent[c.source] {
+			f.blame(reportSecret(s, c))
+		} else {
+			byOwner.add(c.owner, f)
+			bySource.add([2]string{c.owner.Namespace, c.source}, f)
+		}
 		s.add(f)
 	}
+}
+
+func (c hostCertificate) secretKey() api.Key { return keyOf(secrets, path.Dir(c.source), c.secret) }
+
+// reportSecret returns the finding of the Secret with a certificate that is in trouble.
+func reportSecret(s *search, c hostCertificate) *Finding {
+	if f := s.find(c.secretKey(), aspectCertificate); f != nil {
+		return f
+	}
+	c.owner = c.secretKey()
+	c.host = "this Secret"
+	f := certificateTrouble(s, c)
+	suggestCertificate(s, f, c)
+	return s.add(f)
+}
+
+// oneRoutePerNamespace returns the source of each namespace's first route on a host.
+func oneRoutePerNamespace(host *routing.Host) map[string]routing.Source {
+	sources := map[string]routing.Source{}
+	if host.Default != nil {
+		sources[host.Default.Source.Namespace] = host.Default.Source
+	}
+	for _, r := range slices.Backward(host.Routes) {
+		sources[r.Source.Namespace] = r.Source
+	}
+	return sources
 }
 
 // hostCertificates returns the certificates of the hosts and listeners that are served with TLS, sorted by host.
@@ -75,13 +114,13 @@ func hostCertificates(s *search, config routing.Config) []hostCertificate {
 		list = append(list, c)
 	}
 	for key, host := range config.Hosts {
-		switch name, onListener := routing.HostOf(key); {
-		case onListener:
+		name, onListener := routing.HostOf(key)
+		if onListener {
 			add(name, host.CertificateSource, "", host.Managed)
-		case len(host.Routes) > 0:
-			add(name, host.Routes[0].Source, host.KeyPair, host.Managed)
-		case host.Default != nil:
-			add(name, host.Default.Source, host.KeyPair, host.Managed)
+			continue
+		}
+		for _, source := range oneRoutePerNamespace(host) {
+			add(name, source, host.KeyPair, host.Managed)
 		}
 	}
 	for _, port := range config.Ports {
@@ -168,7 +207,7 @@ func expiryNotice(leaf *x509.Certificate) time.Time {
 func suggestCertificate(s *search, f *Finding, c hostCertificate) {
 	if c.secret != "" {
 		const create = "create secret tls %s --cert=CERT --key=KEY --dry-run=client -o yaml"
-		secret := keyOf(secrets, path.Dir(c.source), c.secret)
+		secret := c.secretKey()
 		f.keyPairs = []api.Key{secret}
 		replace := remedy.Wherry(secret.Namespace, create, remedy.Name(c.secret)).Into(remedy.Local("wherry apply -f -"))
 		f.suggest("Replace it", s.changingOr(secret, "It needs a new certificate", replace))

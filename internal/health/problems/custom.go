@@ -179,7 +179,7 @@ func blameDependents(s *search) {
 		if f.Aspect != aspectWorking || root.Quiet || summarizedPod {
 			continue
 		}
-		if s.silencedRoots.get(root, func() bool { return silenced(s.snap, root) }) {
+		if s.isSilenced(root) {
 			continue
 		}
 		cause := f

@@ -2,6 +2,7 @@ package problems
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -10,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // eventIndex has the newest Event for each query.
@@ -66,10 +68,31 @@ func (s *search) event(obj metav1.Object, filter string) *corev1.Event {
 		return &corev1.Event{}
 	}
 	e := get[*corev1.Event](s, r.Key)
-	if e == nil || !s.recent(lastSeen(e), eventLife(e.Reason)) {
+	if e == nil || !s.recent(lastSeen(e), eventLife(e.Reason)) || !mayKnow(s, e.Source, obj) {
 		return &corev1.Event{}
 	}
 	return e
+}
+
+// mayKnow reports whether the node that has written an Event, if any, can know about the object. A node can name any UID.
+func mayKnow(s *search, source corev1.EventSource, obj metav1.Object) bool {
+	node := source.Host
+	if source.Component != "kubelet" || node == "" {
+		return true
+	}
+	switch o := obj.(type) {
+	case *corev1.Pod:
+		return o.Spec.NodeName == node
+	case *corev1.PersistentVolumeClaim:
+		v := boundVolume(s, o)
+		if v == nil {
+			return false
+		}
+		copies, _ := claims.ReplicationOf(v)
+		return claims.Home(v) == "" || slices.Contains([]string{claims.Home(v), claims.LocalNode(v), copies.Secondary}, node)
+	default:
+		return false
+	}
 }
 
 // lastSeen returns when an Event last occurred, whichever of the two APIs of Events has written it.

@@ -85,7 +85,7 @@ func Find(snap *store.Snapshot, observed Observations, now time.Time) *Report {
 		if f.Critical {
 			f.Root().Critical = true
 		}
-		f.Silenced = f.Parent == nil && silenced(snap, f)
 	}
+	applySilence(s)
 	return s.Report
 }

@@ -123,9 +123,9 @@ func (t troubledPod) explainObstacle(f *Finding, verdict messages.Unschedulable,
 // allowedNodes returns the first nodes that all rules allow, at most limit.
 func allowedNodes(s *search, rules []placement.Rules, limit int) []*corev1.Node {
 	var allowed []*corev1.Node
+	needs := placement.Needs{Ties: rules}
 	for _, n := range s.allNodes {
-		refuses := func(r placement.Rules) bool { return !r.Allow(n) }
-		if !slices.ContainsFunc(rules, refuses) {
+		if !needs.On(n).Excluded {
 			allowed = append(allowed, n)
 		}
 		if len(allowed) == limit {

@@ -60,7 +60,7 @@ type search struct {
 	described       answers[api.Key, []projects.Described]
 	usableSnapshots answers[api.Key, bool]
 	listedBy        answers[string, map[listed]bool]
-	silencedRoots   answers[*Finding, bool]
+	silenced        answers[*Finding, bool]
 }
 
 // answers caches the results of a function. The zero value is ready for use.

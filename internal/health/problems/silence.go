@@ -1,10 +1,13 @@
 package problems
 
 import (
+	"slices"
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
+	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/settings"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -12,6 +15,36 @@ import (
 // Silence is the annotation that silences the problems of an object or a namespace: "true", or reasons with
 // commas. On the ConfigMap of the settings, it applies to the members and to the cluster as a whole.
 const Silence = "wherry.dev/silence"
+
+// applySilence marks the problems that are silenced for everyone whom they affect.
+func applySilence(s *search) {
+	for _, f := range s.Findings {
+		f.Silenced = f.Parent == nil && s.isSilenced(f)
+	}
+	for _, f := range s.Findings {
+		if root := f.Root(); root.Silenced && !silencedFor(s, f) {
+			root.Silenced = false
+		}
+	}
+}
+
+// silencedFor reports whether a finding or one of its causes was silenced by somebody who may speak for the finding's object.
+func silencedFor(s *search, f *Finding) bool {
+	for cause := f; cause != nil; cause = cause.Parent {
+		byAdministrator := slices.Contains([]string{"", metav1.NamespaceSystem, routing.Namespace}, cause.Namespace)
+		sameNamespace := f.Namespace == cause.Namespace || f.Key == namespaceKey(cause.Namespace)
+		serviceOfGateway := f.Namespace == routing.Namespace && cause.Resource == gateways.Gateways
+		maySpeak := byAdministrator || sameNamespace || serviceOfGateway
+		if maySpeak && s.isSilenced(cause) {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *search) isSilenced(f *Finding) bool {
+	return s.silenced.get(f, func() bool { return silenced(s.snap, f) })
+}
 
 // silenced reports whether an annotation silences a problem.
 func silenced(snap *store.Snapshot, f *Finding) bool {

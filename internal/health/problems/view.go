@@ -60,10 +60,12 @@ func (r *Report) Problems(may MayRead, namespace string) []Problem {
 	for _, root := range roots {
 		list = append(list, problemOf(root, groups[root], may))
 	}
-	slices.SortStableFunc(list, func(a, b Problem) int {
-		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(b.ConsequenceCount, a.ConsequenceCount))
-	})
+	slices.SortStableFunc(list, compareProblems)
 	return list
+}
+
+func compareProblems(a, b Problem) int {
+	return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(b.ConsequenceCount, a.ConsequenceCount))
 }
 
 // Notes returns the notes about a namespace, or about any if it is "", whose details the user may read.

@@ -104,7 +104,7 @@ func (t *table) port(id portID) *port {
 // owner returns the listener that takes a name. It returns nil, and reports whether the Ingresses take the name, if no
 // listener does.
 func (t *table) owner(p *port, name string) (l *listener, ingresses bool) {
-	l = p.listeners.first(name)
+	l = p.listenerFor(name)
 	if !p.Ingresses {
 		return l, false
 	}
@@ -127,6 +127,17 @@ func (t *table) owner(p *port, name string) (l *listener, ingresses bool) {
 		}
 	}
 	return l, false
+}
+
+// listenerFor is like routing.Port.ListenerFor, but does not try every listener.
+func (p *port) listenerFor(name string) (found *listener) {
+	p.listeners.each(name, func(l *listener) bool {
+		if l.Names.Allows(name) {
+			found = l
+		}
+		return found == nil
+	})
+	return found
 }
 
 // The ranks of hosts, by how specific they are.
@@ -161,9 +172,6 @@ func (l *listener) hostsOf(name string) iter.Seq[*host] {
 	}
 }
 
-// maxName is the length of the longest DNS name.
-const maxName = 253
-
 // byName is keyed by names, wildcards and routing.AnyHost. The key of a wildcard lacks the asterisk, so that a lookup
 // needs only parts of the name.
 type byName[T any] map[string]*T
@@ -172,7 +180,7 @@ func (m byName[T]) add(hostname string, v *T) { m[strings.TrimPrefix(hostname, "
 
 // each yields the entries that cover a name, the most specific first.
 func (m byName[T]) each(name string, yield func(*T) bool) {
-	for i := max(0, len(name)-maxName); i <= len(name); i++ {
+	for i := max(0, len(name)-routing.MaxName); i <= len(name); i++ {
 		if i > 0 && i < len(name) && name[i] != '.' {
 			continue
 		}

@@ -407,3 +407,26 @@ func TestNoWayIntoAnotherGateway(t *testing.T) {
 	equal(t, "Ingress", b.get("http://a.test").result(), "502")
 	b.awaitLog("port 3 of pods and cluster IPs is not allowed")
 }
+
+func TestListenerGetsNoNameThatItsFilterRefuses(t *testing.T) {
+	b := newBed(t)
+	p := b.plan()
+	filter := routing.NameFilter{"shop.test": false, "*.shop.test": false, "own.shop.test": true}
+	p.port(1, "home", 443, "HTTPS *.test", "HTTPS").Listeners[0].Names = filter
+	p.port(2, "home", 8443, "HTTPS *.test").Listeners[0].Names = filter
+	guest := rule("/", b.echo("guest"))
+	p.host(1, "", "", rule("/", b.echo("owner")))
+	p.host(1, "*.test", "*.test", guest)
+	p.host(2, "*.test", "*.test", guest)
+	p.apply()
+	for _, c := range []struct {
+		port                   uint16
+		serverName, host, want string
+	}{
+		{1, "shop.test", "shop.test", "owner"}, {1, "a.b.shop.test", "A.b.shop.test", "owner"}, {1, "free.test", "free.test", "guest"},
+		{1, "own.shop.test", "own.shop.test", "guest"}, {1, "free.test", "shop.test", "421"},
+		{2, "shop.test", "shop.test", "failed"}, {2, "free.test", "shop.test", "404"},
+	} {
+		equal(t, fmt.Sprint(c), resultAt(b.clientAt(c.port, true, nil), "https://"+c.serverName, c.host), c.want)
+	}
+}

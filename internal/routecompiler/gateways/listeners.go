@@ -46,6 +46,10 @@ type Listener struct {
 	Gateway  *Resolved
 	Protocol routing.ListenerProtocol
 	Hostname string
+	// Guest means that the listener takes names, and that a namespace other than the Gateway's has added it.
+	Guest bool
+	// Unreserved refuses a guest the names that the Gateway's own listeners give to other namespaces.
+	Unreserved routing.NameFilter
 	// Socket is nil unless the listener takes its names.
 	Socket *Socket
 	// KeyPairs has the valid Secrets.
@@ -65,6 +69,9 @@ type Listener struct {
 func (l *Listener) Unavailable() string { return l.fault().Message }
 
 func (l *Listener) fault() routes.Fault { return cmp.Or(l.conflict, l.refusal, l.unusable) }
+
+// Yield marks a listener as conflicted because its host name belongs to others.
+func (l *Listener) Yield(f routes.Fault) { l.conflict = f }
 
 // EndsTLS reports whether the listener needs a certificate.
 func (l *Listener) EndsTLS() bool {
@@ -193,6 +200,7 @@ func (m *Model) place(l *Listener) {
 		s = &Socket{Number: uint16(l.port), Namespace: l.Object.Namespace}
 		g.Sockets = append(g.Sockets, s)
 	}
+	m.reclaim(s, l)
 	for _, other := range s.Listeners {
 		var reason gatewayv1.ListenerConditionReason
 		bothUseTLS := l.UsesTLS() && other.UsesTLS() // the ClientHello's name tells them apart, whatever their protocols
@@ -221,6 +229,35 @@ func (m *Model) place(l *Listener) {
 	}
 }
 
+// reclaim removes a guest's listener that has a name of l's namespace. Age must not decide this conflict, since an old ListenerSet
+// can be edited to name any host.
+func (m *Model) reclaim(s *Socket, l *Listener) {
+	i := slices.IndexFunc(s.Listeners, func(other *Listener) bool {
+		return other.Guest && other.Hostname == l.Hostname && other.Object.Namespace != l.Object.Namespace
+	})
+	// The owner of a wildcard does not own the names that the other listener serves below it.
+	if i < 0 || strings.HasPrefix(l.Hostname, "*") || m.env.Owners[l.Hostname] != l.Object.Namespace {
+		return
+	}
+	other := s.Listeners[i]
+	other.Yield(routes.Faultf(gatewayv1.ListenerReasonHostnameConflict, "listener %s: the host %s belongs to the namespace %s, so the "+
+		"listener serves nothing; use another host", other.Name, l.Hostname, l.Object.Namespace))
+	other.Socket = nil
+	s.Listeners = slices.Delete(s.Listeners, i, i+1)
+	m.problems.report(other.Object, other.conflict, true)
+}
+
+// unreserved returns a guest's Unreserved. A listener of the Gateway reserves its host name if it selects namespaces.
+func (m *Model) unreserved(guest *Listener) routing.NameFilter {
+	filter := routing.NameFilter{}
+	for _, l := range guest.Gateway.own.listeners {
+		if l.allowed.from == gatewayv1.NamespacesFromSelector && l.Hostname != routing.AnyHost && guest.Admits(l.Hostname) {
+			filter[l.Hostname] = filter[l.Hostname] || l.allowed.includes(guest.Object.Namespace, m.objects)
+		}
+	}
+	return filter
+}
+
 func (m *Model) listener(p *parent, spec *gatewayv1.Listener) *Listener {
 	g := p.gateway
 	l := &Listener{Name: string(spec.Name), Object: p.object, Source: sourceOf(p.kind, p.object), Gateway: g, port: spec.Port,
@@ -245,6 +282,10 @@ func (m *Model) listener(p *parent, spec *gatewayv1.Listener) *Listener {
 		refuse(l, gatewayv1.ListenerReasonUnsupportedProtocol, "UDP is not built", "use a Service of the type LoadBalancer")
 	default:
 		refuse(l, gatewayv1.ListenerReasonUnsupportedProtocol, "the protocol is unknown", "use HTTP, HTTPS, TLS or TCP")
+	}
+	l.Guest = p.object.Namespace != g.Namespace && l.Protocol != routing.ListenerTCP
+	if l.Guest {
+		l.Unreserved = m.unreserved(l)
 	}
 	if l.EndsTLS() {
 		if mode != gatewayv1.TLSModeTerminate {

@@ -63,6 +63,8 @@ type Objects interface {
 type Environment struct {
 	// Enabled is the setting ingress.
 	Enabled bool
+	// Owners has the recorded namespace of each exact host name.
+	Owners map[string]string
 	// KeyPairFault returns "" if a Secret has a certificate and its key. Otherwise it continues a sentence that begins
 	// with the Secret.
 	KeyPairFault func(secret api.Key) string

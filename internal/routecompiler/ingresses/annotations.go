@@ -207,6 +207,7 @@ func (in *ingress) readAnnotations() {
 		in.forTraefik = in.forTraefik || strings.HasPrefix(key, traefik)
 		a, ok := supported[key]
 		switch {
+		case key == wherry+"silence": // `wherry status` reads it on objects of every kind
 		case key == blocked:
 			failures = append(failures, failure{closed, ReasonUnsupported, fmt.Sprintf("%.400s", cmp.Or(value, key)), "correct the labels"})
 		case ok && in.routeKind != "" && !appliesToRoute(in.routeKind, key):

@@ -101,9 +101,9 @@ func placesOf(r *gateways.Route) (places []place) {
 				if !ok || slices.ContainsFunc(places[first:], func(p place) bool { return p.host == host }) {
 					continue
 				}
-				claimed := true
+				claimed := l.Unreserved.Allows(host)
 				if written == routing.AnyHost {
-					claimed = forwards && isExact(host)
+					claimed = claimed && forwards && isExact(host)
 				}
 				places = append(places, place{l, host, written, claimed})
 			}
@@ -169,7 +169,10 @@ func (l *listener) host(name string) *listenerHost {
 func (b *gatewayBuilder) addListenerRoute(r *route, shared *routing.Route) {
 	candidates := b.translate(r, shared)
 	for _, p := range r.places {
-		if !b.owners.servable(r, p.host) {
+		if !b.owners.servable(r, p) {
+			if p.listener.Guest {
+				b.problems.outage(r.ingress, ReasonHost, "host %s is not served: %s", p.host, b.owners.withheld(p.listener, p.host))
+			}
 			continue
 		}
 		l := b.listeners[p.listener]
@@ -230,7 +233,7 @@ func (b *gatewayBuilder) refuseRoute(r *route) {
 		r.Refusal = routes.Faultf(reasonLimit, "the route is protected and cannot be served, so its hosts answer 503: %s; remove some",
 			tooLarge)
 		for _, p := range r.places {
-			if !b.owners.servable(r, p.host) || b.blocks[r.Namespace] > maxBlocks {
+			if !b.owners.servable(r, p) || b.blocks[r.Namespace] > maxBlocks {
 				continue
 			}
 			if h := b.listeners[p.listener].host(p.host); !h.blocked(r.Namespace) {
@@ -267,7 +270,7 @@ func (b *gatewayBuilder) addAttachments(r *route, served bool) {
 		for _, p := range r.places {
 			l := p.listener
 			openOnGateway := l.Gateway == parent.Gateway && l.Socket.PodPort != 0
-			if served && openOnGateway && b.owners.servable(r, p.host) {
+			if served && openOnGateway && b.owners.servable(r, p) {
 				a.HostKeys = append(a.HostKeys, routing.HostKey(l.Socket.PodPort, l.Hostname, p.host))
 			}
 		}

@@ -52,13 +52,13 @@ func (s *certificateSet) offerAll(in *ingress) {
 		return
 	}
 	secure := func(name string) {
-		if h := s.owners.hosts[name]; h != nil && h.admits(in.Namespace) && !slices.Contains(h.secured, in.Namespace) {
+		if h := s.owners.hosts[name]; s.owners.grant(name, in.Namespace, nil) >= mayCertify && !slices.Contains(h.secured, in.Namespace) {
 			h.secured = append(h.secured, in.Namespace)
 		}
 	}
 	for _, name := range in.hosts {
 		h := s.owners.hosts[name]
-		if h == nil || !h.admits(in.Namespace) {
+		if s.owners.grant(name, in.Namespace, nil) < mayCertify {
 			continue
 		}
 		var names []string // in spec.tls, the most specific first

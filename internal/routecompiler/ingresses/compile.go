@@ -77,13 +77,13 @@ func (c *Compiler) Compile(objects Objects) Result {
 	}()
 	in := inputs{objects: objects, settings: settings.Read(objects).Ingress}
 	out := Result{Owners: &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: OwnersKey.Namespace, Name: OwnersKey.Name}}}
-	secrets := c.secrets(objects)
-	in.model = c.resolver.Resolve(objects, gateways.Environment{Enabled: in.settings.Enabled,
-		KeyPairFault: func(key api.Key) string { return secrets.keyPair(key.Namespace, key.Name, routing.AnyHost).fault }})
-	out.Statuses = in.model.Statuses
 	if record, ok := objects.Lookup(OwnersKey).(*corev1.ConfigMap); ok {
 		out.Owners.Data = record.Data
 	}
+	secrets := c.secrets(objects)
+	in.model = c.resolver.Resolve(objects, gateways.Environment{Enabled: in.settings.Enabled, Owners: out.Owners.Data,
+		KeyPairFault: func(key api.Key) string { return secrets.keyPair(key.Namespace, key.Name, routing.AnyHost).fault }})
+	out.Statuses = in.model.Statuses
 	if !in.settings.Enabled {
 		return out // the hosts keep their owners
 	}

@@ -30,19 +30,13 @@ func (s *certificateSet) hasCertificate(l *routing.Listener, name string) bool {
 }
 
 // lacksCertificate reports whether a listener gets the connections for a name that its own certificates do not cover.
-func (s *certificateSet) lacksCertificate(spec *gateways.Listener, l *listener, name string) bool {
-	if name == routing.AnyHost || s.hasCertificate(l.Listener, name) {
-		return false
-	}
-	taker := slices.IndexFunc(spec.Socket.Listeners, func(other *gateways.Listener) bool {
-		return routing.HostnameMatches(other.Hostname, name)
-	})
-	return spec.Socket.Listeners[taker] == spec
+func (s *certificateSet) lacksCertificate(l *listener, name string) bool {
+	return name != routing.AnyHost && !s.hasCertificate(l.Listener, name) && l.port.ListenerFor(name) == l.Listener
 }
 
 // warnOfCertificate tells the routes of a host if the listener's Secrets have only certificates for other names.
 func (s *certificateSet) warnOfCertificate(spec *gateways.Listener, l *listener, name string, list []candidate) {
-	if isWildcard(name) || !s.lacksCertificate(spec, l, name) {
+	if isWildcard(name) || !s.lacksCertificate(l, name) {
 		return
 	}
 	for i, c := range list {
@@ -57,11 +51,11 @@ func (s *certificateSet) warnOfCertificate(spec *gateways.Listener, l *listener,
 // manage asks for a certificate for a host that the listener's own certificates do not cover. Only the host's
 // owner and its guests get one.
 func (s *certificateSet) manage(spec *gateways.Listener, l *listener, name string, out *routing.Host) {
-	h := s.owners.hosts[name]
-	if h == nil || !s.lacksCertificate(spec, l, name) || !s.issuable(name) {
+	if !s.lacksCertificate(l, name) || !s.issuable(name) {
 		return
 	}
-	if i := slices.IndexFunc(out.Routes, func(r *routing.Route) bool { return h.admits(r.Source.Namespace) }); i >= 0 {
+	granted := func(r *routing.Route) bool { return s.owners.grant(name, r.Source.Namespace, spec) >= mayCertify }
+	if i := slices.IndexFunc(out.Routes, granted); i >= 0 {
 		out.Managed = name
 		out.CertificateSource = out.Routes[i].Source
 	}

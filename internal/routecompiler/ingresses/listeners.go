@@ -16,6 +16,7 @@ const listenerSize = 2 << 10
 // listener is a routing.Listener under construction.
 type listener struct {
 	*routing.Listener
+	port  *routing.Port
 	hosts map[string]*listenerHost
 	// protection says why the listener's routes answer 503, and remedy what to do. Both are empty otherwise.
 	protection, remedy string
@@ -51,15 +52,16 @@ func ingressGateway(model *gateways.Model, s settings.Ingress) *gateways.Resolve
 
 // addGateways adds the Gateways and their routes to a Config that has the Ingresses.
 func (b *gatewayBuilder) addGateways(list []*ingress) {
+	filters := b.filterGuests()
 	for _, g := range b.model.Gateways {
-		b.addPorts(g)
+		b.addPorts(g, filters)
 	}
 	b.shareGateway(list)
 	b.addListenerRoutes()
 	b.addNames()
 }
 
-func (b *gatewayBuilder) addPorts(g *gateways.Resolved) {
+func (b *gatewayBuilder) addPorts(g *gateways.Resolved, filters map[*gateways.Listener]routing.NameFilter) {
 	annotation := protectingAnnotation(g.Annotations)
 	for _, s := range g.Sockets {
 		port := &routing.Port{Gateway: g.Source, Number: s.Number, Addresses: g.Reachable, ClientValidation: s.Validation}
@@ -85,6 +87,8 @@ func (b *gatewayBuilder) addPorts(g *gateways.Resolved) {
 				l.protection = "the Gateway's annotation " + annotation + " is not applied and might protect the application"
 				l.remedy = "annotate the routes, then have it removed from the Gateway"
 			}
+			l.port = port
+			l.Names = filters[spec]
 			b.listeners[spec] = l
 			port.Listeners = append(port.Listeners, l.Listener)
 		}
@@ -120,6 +124,7 @@ func (b *gatewayBuilder) newListener(spec *gateways.Listener) *listener {
 			key := b.certificates.addKeyPair(spec.Object.Namespace, secret)
 			fits = key != ""
 			l.KeyPairs = append(l.KeyPairs, key)
+			l.CertificateSource = spec.Source
 		}
 	}
 	switch {
@@ -128,6 +133,7 @@ func (b *gatewayBuilder) newListener(spec *gateways.Listener) *listener {
 		l.Unavailable = tooLarge
 		b.problems.addForListener(spec.Object, true, reasonLimit, "listener %s serves nothing: %s; remove some", spec.Name, tooLarge)
 	case !spec.Managed || spec.Hostname == routing.AnyHost || b.certificates.hasCertificate(l.Listener, spec.Hostname):
+	case !b.owners.grantsListener(spec, spec.Hostname):
 	case b.certificates.issuable(spec.Hostname):
 		l.Managed = spec.Hostname
 		l.CertificateSource = spec.Source
@@ -186,7 +192,7 @@ func (b *gatewayBuilder) addNames() {
 			h := b.owners.hosts[p.host]
 			inZone := p.host == zone || strings.HasSuffix(p.host, "."+zone)
 			// Only the owner decides where the name leads, or any namespace could divert the host's clients to its own Gateway.
-			ownsHost := p.claimed && h != nil && h.owner == r.Namespace
+			ownsHost := p.claimed && b.owners.grant(p.host, r.Namespace, p.listener) == mayResolve
 			if !inZone || !ownsHost {
 				continue
 			}

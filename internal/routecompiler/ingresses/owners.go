@@ -46,6 +46,8 @@ type host struct {
 	offeredBy   *ingress          // the Ingress with that certificate; nil if it is borrowed
 	// guestFits is set for a wildcard. It tells for each guest whether the guest's limit has room for blocking the host.
 	guestFits map[string]bool
+	// attachedTo has the namespaces to whose ListenerSets the owner or a guest has attached a route for the host.
+	attachedTo []string
 	// routesOnly means that routes of the Gateway API name the host, and no Ingress that may serve it.
 	routesOnly      bool
 	ownerHasIngress bool
@@ -167,9 +169,9 @@ func (o *hostOwners) markRouteHosts(list []*ingress) {
 	for _, in := range list {
 		isMainIngress := in.routeKind == "" && !in.isCanary
 		for _, name := range in.hosts {
-			if h := o.hosts[name]; isMainIngress && h != nil && h.admits(in.Namespace) {
+			if h := o.hosts[name]; isMainIngress && o.grant(name, in.Namespace, nil) >= mayServe {
 				h.routesOnly = false
-				h.ownerHasIngress = h.ownerHasIngress || h.owner == in.Namespace
+				h.ownerHasIngress = h.ownerHasIngress || o.grant(name, in.Namespace, nil) == mayResolve
 			}
 		}
 	}
@@ -229,7 +231,7 @@ func (o *hostOwners) share(in *ingress) {
 func (o *hostOwners) admitted(in *ingress, name string) *host {
 	h := o.hosts[name]
 	switch {
-	case h == nil || h.admits(in.Namespace):
+	case h == nil || o.grant(name, in.Namespace, nil) >= mayServe:
 		return h
 	case h.lacksRoom(in.Namespace):
 		o.problems.add(in, reasonLimit, "host %s is not served: %s; remove some", name, tooLarge)
@@ -237,13 +239,4 @@ func (o *hostOwners) admitted(in *ingress, name string) *host {
 		o.problems.add(in, ReasonHost, foreignHost, name, h.owner, in.Namespace)
 	}
 	return nil
-}
-
-// servable reports whether a route may serve a host. Only an administrator can give a namespace a reserved name.
-func (o *hostOwners) servable(r *route, name string) bool {
-	if !routing.IsReserved(name) {
-		return true
-	}
-	h := o.hosts[name]
-	return h != nil && h.admits(r.Namespace)
 }

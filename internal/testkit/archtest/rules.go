@@ -74,7 +74,7 @@ func Wherry() Rules {
 
 			"store":       {Control, "api base"},
 			"raftstore":   {Control, "store api base"},
-			"apiserver":   {Control, "store pki routecompiler nodeapi settings volumestate api base"},
+			"apiserver":   {Control, "store pki routecompiler routing nodeapi settings volumestate api base"},
 			"kubeapi":     {Control, "apiserver routing api base"},
 			"reconcile":   {Control, "store volumestate api base"},
 			"scheduler":   {Control, "reconcile store volumestate api base"},
@@ -98,7 +98,7 @@ func Wherry() Rules {
 			"ui":      {Tools, "nodeapi image report api base"},
 			"setup":   {Tools, "network pki nodeapi settings api base"},
 			"testbed": {Tools, "network netns base"},
-			"testkit": {Tools, "apiserver cluster reconcile store testbed backup volumestate api base"},
+			"testkit": {Tools, "apiserver cluster reconcile store testbed backup nodeapi volumestate api base"},
 		},
 		Layers: []string{
 			`base/atomicfile base/beneath base/bytestream base/cache base/certparse base/connlimit base/crontab base/keyed

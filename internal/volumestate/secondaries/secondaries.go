@@ -59,10 +59,12 @@ func (r Request) Refusal(n *corev1.Node, used int64) string {
 // PodRefusal returns why the taints or labels of a node keep one of the pods away, with the remedy, or "".
 func PodRefusal(n *corev1.Node, pods []*corev1.Pod) string {
 	for _, p := range pods {
-		if taint := placement.Untolerated(n, p.Spec.Tolerations); taint != nil {
+		needs := placement.NeedsOf(&p.Spec)
+		fit := needs.On(n)
+		if taint := fit.Taint; taint != nil {
 			return fmt.Sprintf("node %s has the taint %s (pod %s needs a toleration)", n.Name, taint.Key, p.Name)
 		}
-		if rules := placement.RulesOf(&p.Spec); !rules.Allow(n) {
+		if fit.Excluded {
 			return fmt.Sprintf("node %s does not match the node selector or affinity of pod %s (let the pod run there too)", n.Name, p.Name)
 		}
 	}

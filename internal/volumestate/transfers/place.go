@@ -60,6 +60,10 @@ func (d Demand) Choose(nodes []*corev1.Node, used map[string]int64, preferred ..
 			return name, nil
 		}
 	}
+	if len(d.Pods) == 0 { // nothing says that the data may go to a tainted node, and a node can report any free space
+		var plain placement.Needs
+		suitable = slices.DeleteFunc(suitable, func(n *corev1.Node) bool { return len(nodes) > 1 && !plain.On(n).Starts() })
+	}
 	if len(suitable) == 0 {
 		return "", d.errNoNode()
 	}
@@ -76,10 +80,10 @@ func (d Demand) errNoNode() error {
 	case len(d.Pods) > 0:
 		return Refuse(NoRoom, "no node that suits pod %s has %s free for volumes", d.Pods[0].Name, size)
 	case d.Replicated:
-		return Refuse(NoRoom, "no node that is ready has %s free and can hold replicated volumes: `wherry doctor` on a node says "+
-			"what that node lacks", size)
+		return Refuse(NoRoom, "no node that is ready and untainted has %s free and can hold replicated volumes: "+
+			"`wherry doctor` on a node says what that node lacks", size)
 	default:
-		return Refuse(NoRoom, "no node that is ready has %s free for volumes", size)
+		return Refuse(NoRoom, "no node that is ready and untainted has %s free for volumes", size)
 	}
 }
 

@@ -25,8 +25,8 @@ func (h HostID) is(n *corev1.Node) bool {
 }
 
 func takesPods(n *corev1.Node) bool {
-	repels := slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule })
-	return placement.NodeReady(n) && !n.Spec.Unschedulable && !repels
+	var plain placement.Needs
+	return placement.NodeReady(n) && !n.Spec.Unschedulable && plain.On(n).Starts()
 }
 
 // nodeChooser chooses the node of a project.

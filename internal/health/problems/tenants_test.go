@@ -1,0 +1,94 @@
+package problems
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/wherry-project/wherry/internal/report"
+	"github.com/wherry-project/wherry/internal/testkit/lyingnode"
+)
+
+func patchOf(text string) (p patch) {
+	check(yaml.Unmarshal([]byte(strings.ReplaceAll(text, "\t", " ")), &p))
+	return p
+}
+
+// loud returns the objects of the problems that affect a namespace and are not silenced.
+func loud(r *Report, namespace string) string {
+	var names []string
+	for _, p := range r.Problems(Everything, namespace) {
+		if !p.Silenced {
+			names = append(names, report.Name(p.Object))
+		}
+	}
+	return strings.Join(names, ", ")
+}
+
+func TestOneNamespaceCannotSilenceAnother(t *testing.T) {
+	const (
+		silence = `annotations: {wherry.dev/silence: "true"}`
+		// The catch-all host comes first, and has the default certificate too.
+		eve = `eve: {kind: Ingress, metadata: {name: a, namespace: eve, ` + silence + `},
+			spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}}`
+		guest = `ingress: {metadata: {annotations: {wherry.dev/share-hosts-with: eve}}},
+			eve: {kind: Ingress, metadata: {name: a, namespace: eve, ` + silence + `}, spec: {rules: [{host: shop.example.com,
+			http: {paths: [{path: /longer, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`
+		webhook = `deployment: {metadata: {` + silence + `}}, hook: {kind: ValidatingWebhookConfiguration,
+			webhooks: [{name: w, clientConfig: {service: {namespace: shop, name: web}}}], metadata: {name: w, `
+	)
+	for _, tt := range []struct{ name, like, changes, want string }{
+		{"the default certificate", "certificate expires", eve + ", settings: {data: {ingress-default-certificate: shop/tls}}",
+			"secret shop/tls"},
+		{"the certificate of a shared host", "certificate expires", guest, "secret shop/tls"},
+		{"a cause that affects others", "container crashes", webhook + "}}", "deployment shop/web"},
+		{"a cause that all have silenced", "container crashes", webhook + silence + "}}", ""},
+		{"an administrator's silence", "node lost", "n1: {metadata: {" + silence + "}}", ""},
+	} {
+		if got := loud(broken(t, cases()[tt.like], patchOf("{"+tt.changes+"}")), "shop"); got != tt.want {
+			t.Errorf("%s: the problems are those of %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestLimitKeepsEveryNamespace(t *testing.T) {
+	r := &Report{}
+	for _, namespace := range []string{"eve", "eve", "eve", "shop"} {
+		r.Findings = append(r.Findings, &Finding{Key: keyOf(pods, namespace, "p"), Critical: namespace == "eve"})
+	}
+	var got []string
+	for _, p := range Limit(r.Problems(Everything, ""), 3) {
+		got = append(got, p.Share())
+	}
+	if want := []string{"eve", "eve", "shop"}; !slices.Equal(got, want) {
+		t.Errorf("the problems are of %q, want %q", got, want)
+	}
+}
+
+func TestLyingNodeChangesNoProblemOfOthers(t *testing.T) {
+	own := decodeAs[*corev1.Pod](patchOf(`{kind: Pod, metadata: {name: p, namespace: eve}, spec: {nodeName: n2, containers: [{name: c}]}}`))
+	for _, lie := range lyingnode.All() {
+		liar := lie.Node(decodeAs[*corev1.Node](healthy()["n2"]), decodeAs[*corev1.Node](healthy()["n1"]))
+		lies := patch{"n2": decodeAs[patch](liar), "own": decodeAs[patch](lie.Pod(own))}
+		for _, name := range []string{"fine with backups and a certificate", "container crashes", "node lost"} {
+			if got, want := loud(broken(t, cases()[name], lies), "shop"), loud(broken(t, cases()[name]), "shop"); got != want {
+				t.Errorf("%s, %s: the problems are those of %q, want %q", lie.Name, name, got, want)
+			}
+		}
+	}
+}
+
+func TestEventsCountOnlyFromTheObjectsNode(t *testing.T) {
+	for node, wantProblem := range map[string]bool{"n1": true, "n2": false} {
+		r := broken(t, patchOf(`{pod: {status: {startTime: "2030-01-01T11:00:00Z"}},
+			event: {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, type: Warning,
+			reason: VolumeConditionAbnormal, lastTimestamp: "2030-01-01T12:00:00Z", message: damaged,
+			source: {component: kubelet, host: `+node+`}}}`))
+		if got := loud(r, "shop"); (got != "") != wantProblem {
+			t.Errorf("after an Event of %s, the problems are those of %q", node, got)
+		}
+	}
+}

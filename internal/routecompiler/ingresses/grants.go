@@ -1,0 +1,178 @@
+package ingresses
+
+import (
+	"maps"
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
+	"github.com/wherry-project/wherry/internal/routing"
+)
+
+// hostRight is what a namespace may do with a host. Each right includes those before it.
+type hostRight int
+
+const (
+	noRight hostRight = iota
+	// mayServe gives a listener the name, and a route the requests that reach its listener.
+	mayServe
+	// mayCertify gives an Ingress or a route a certificate of its own.
+	mayCertify
+	// mayResolve chooses the addresses of the name in the home zone.
+	mayResolve
+)
+
+// grant is the only function that gives a host to a namespace: for routing, certificates and DNS, and for objects of every kind.
+// via is the listener that would take the host. It is nil for an Ingress.
+func (o *hostOwners) grant(name, namespace string, via *gateways.Listener) hostRight {
+	h := o.hosts[name]
+	if via != nil && via.Guest {
+		tenant := via.Object.Namespace
+		ownerAgrees := h == nil || h.admits(tenant) || slices.Contains(h.attachedTo, tenant)
+		if !ownerAgrees || !via.Unreserved.Allows(name) {
+			return noRight
+		}
+	}
+	switch {
+	case h != nil && h.owner == namespace:
+		return mayResolve
+	case h != nil && h.admits(namespace):
+		return mayCertify
+	case via == nil, routing.IsReserved(name):
+		return noRight
+	default: // the standard demands that the routes of all namespaces that a listener admits are merged
+		return mayServe
+	}
+}
+
+// grantsListener reports whether a listener may take a host.
+func (o *hostOwners) grantsListener(l *gateways.Listener, name string) bool {
+	return o.grant(name, l.Object.Namespace, l) >= mayServe
+}
+
+// servable reports whether a route may serve one of its hosts.
+func (o *hostOwners) servable(r *route, p place) bool {
+	return o.grant(p.host, r.Namespace, p.listener) >= mayServe
+}
+
+// noteAttachments records the consent that a host's namespaces give to a tenant by attaching routes to the tenant's listeners.
+func (o *hostOwners) noteAttachments(list []*route) {
+	for _, r := range list {
+		for _, p := range r.places {
+			h := o.hosts[p.host]
+			tenant := p.listener.Object.Namespace
+			if p.listener.Guest && h != nil && h.admits(r.Namespace) && !slices.Contains(h.attachedTo, tenant) {
+				h.attachedTo = append(h.attachedTo, tenant)
+			}
+		}
+	}
+}
+
+// withheld says why a tenant's listener does not get a host, and the remedy.
+func (o *hostOwners) withheld(l *gateways.Listener, name string) string {
+	switch h := o.hosts[name]; {
+	case !l.Unreserved.Allows(name):
+		return "a listener of the Gateway reserves it for other namespaces; use another host, or have that listener's allowedRoutes widened"
+	case h == nil:
+		return "devices take their network settings from that name; use another host"
+	default:
+		return "it belongs to the namespace " + h.owner + "; use another host, or have that namespace's route or Ingress annotated with " +
+			shareHosts + ": " + l.Object.Namespace
+	}
+}
+
+// guestListeners has the listeners that tenants have added to Gateways, by their host names.
+type guestListeners map[string][]*gateways.Listener
+
+func guestsOf(model *gateways.Model) guestListeners {
+	guests := guestListeners{}
+	for _, g := range model.Gateways {
+		for _, s := range g.Sockets {
+			for _, l := range s.Listeners {
+				if l.Guest {
+					guests[l.Hostname] = append(guests[l.Hostname], l)
+				}
+			}
+		}
+	}
+	return guests
+}
+
+func (g guestListeners) covering(name string) (list []*gateways.Listener) {
+	for hostname := range routing.Covering(name) {
+		list = append(list, g[hostname]...)
+	}
+	return list
+}
+
+// filterGuests returns the names that each tenant's listener takes. Without a filter, it would take a host from the host's owner
+// by being more specific than the owner's listener, or serve the host on another port.
+func (b *gatewayBuilder) filterGuests() map[*gateways.Listener]routing.NameFilter {
+	guests := guestsOf(b.model)
+	if len(guests) == 0 {
+		return nil
+	}
+	b.owners.noteAttachments(b.routes)
+	covered := map[string][]string{} // by the host names of listeners
+	for name := range b.owners.hosts {
+		for hostname := range routing.Covering(name) {
+			if guests[hostname] != nil {
+				covered[hostname] = append(covered[hostname], name)
+			}
+		}
+	}
+	filters := map[*gateways.Listener]routing.NameFilter{}
+	for _, hostname := range slices.Sorted(maps.Keys(guests)) { // the order decides who exceeds a limit
+		for _, l := range guests[hostname] {
+			filters[l] = b.filterGuest(l, slices.AppendSeq(slices.Clip(covered[hostname]), maps.Keys(l.Unreserved)))
+		}
+	}
+	b.warnOwners(guests)
+	return filters
+}
+
+// filterGuest returns the filter that decides about some names.
+func (b *gatewayBuilder) filterGuest(l *gateways.Listener, names []string) routing.NameFilter {
+	size := 0
+	for _, name := range names {
+		size += len(name) + len(`"":false,`)
+	}
+	if !b.budget.reserve(l.Object.Namespace, size) {
+		b.problems.addForListener(l.Object, true, reasonLimit, "listener %s takes no names: %s; remove some", l.Name, tooLarge)
+		return routing.NameFilter{l.Hostname: false}
+	}
+	filter := routing.NameFilter{l.Hostname: b.owners.grantsListener(l, l.Hostname)}
+	for _, name := range names {
+		filter[name] = b.owners.grantsListener(l, name)
+	}
+	if !filter[l.Hostname] {
+		fault := routes.Faultf(gatewayv1.ListenerReasonHostnameConflict, "listener %s does not get the host %s: %s", l.Name, l.Hostname,
+			b.owners.withheld(l, l.Hostname))
+		b.problems.addForListener(l.Object, true, ReasonHost, "%s", fault.Message)
+		if isExact(l.Hostname) { // a wildcard still serves the tenant's own hosts
+			l.Yield(fault)
+		}
+	}
+	return filter
+}
+
+// warnOwners gives a problem to the routes whose host a tenant's listener on the same Gateway asks for.
+func (b *gatewayBuilder) warnOwners(guests guestListeners) {
+	for _, r := range b.routes {
+		for _, p := range r.places {
+			if b.owners.grant(p.host, r.Namespace, p.listener) != mayResolve {
+				continue
+			}
+			for _, l := range guests.covering(p.host) {
+				competes := l.Hostname == p.host || len(l.Hostname) > len(p.listener.Hostname)
+				if competes && l.Gateway == p.listener.Gateway && !b.owners.grantsListener(l, p.host) {
+					b.problems.add(r.ingress, ReasonHostShared, "the ListenerSet %s/%s asks for the host %s too, and does not get it; "+
+						"have it changed, or the Gateway's allowedListeners narrowed", l.Object.Namespace, l.Object.Name, p.host)
+					break
+				}
+			}
+		}
+	}
+}

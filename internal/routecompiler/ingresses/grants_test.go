@@ -1,0 +1,126 @@
+package ingresses
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/routing"
+)
+
+const (
+	shopHost   = "www.shop.home.arpa"
+	managedTLS = `protocol: HTTPS, tls: {options: {wherry.dev/certificates: "true"}}`
+	allSets    = "allowedListeners: {namespaces: {from: All}}"
+	shopRoute  = "HTTPRoute a/app: " + onEdge + ", hostnames: [" + shopHost + "], rules: [{" + toWeb + "}]"
+)
+
+// setOf returns a namespace's ListenerSet with one listener, and a route for all its names.
+func setOf(namespace, listener string) []string {
+	return []string{
+		"ListenerSet " + namespace + "/set: parentRef: {name: edge, namespace: net}, listeners: [{name: l, " + listener + "}]",
+		"HTTPRoute " + namespace + "/app: parentRefs: [{kind: ListenerSet, name: set}], rules: [{" + toWeb + "}]",
+	}
+}
+
+// servers returns PORT:NAMESPACE for the routes that get a name.
+func servers(cfg routing.Config, name string) string {
+	var list []string
+	for podPort, port := range cfg.Ports {
+		l := port.ListenerFor(name)
+		if l == nil || l.Unavailable != "" {
+			continue
+		}
+		for host := range routing.Covering(name) {
+			if h := cfg.Hosts[routing.HostKey(podPort, l.Hostname, host)]; h != nil {
+				list = append(list, fmt.Sprint(port.Number, ":", h.Routes[0].Source.Namespace))
+			}
+		}
+	}
+	slices.Sort(list)
+	return strings.Join(list, " ")
+}
+
+func troubled(r Result) string {
+	var list []string
+	for _, p := range r.Problems {
+		list = append(list, p.Object.GetNamespace())
+	}
+	return strings.Join(slices.Compact(list), " ")
+}
+
+func TestListenerSetTakesNoForeignHost(t *testing.T) {
+	const exact, wildcard = "hostname: " + shopHost + ", ", `hostname: "*.shop.home.arpa", `
+	for _, tt := range []struct{ name, listener, wantTroubled string }{
+		{"the same name", exact + "port: 443, " + managedTLS, "a b"},
+		{"without a certificate", exact + "port: 443, protocol: HTTPS", "a b"},
+		{"passthrough", exact + "port: 443, protocol: TLS, tls: {mode: Passthrough}", "a b"},
+		{"a narrower wildcard", wildcard + "port: 443, " + managedTLS, "a"},
+		{"another port", wildcard + "port: 8443, " + managedTLS, "a"},
+		{"all names of plain HTTP", "port: 80, protocol: HTTP", ""},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			c := newGatewayCluster(t)
+			c.apply(edge(`{name: s, port: 443, hostname: "*.home.arpa", `+managedTLS+", "+fromAll+"}", allSets), shopRoute)
+			c.settle()
+			c.apply(setOf("b", tt.listener)...)
+			r := c.settle()
+			if got := servers(r.Config, shopHost); got != "443:a" || troubled(r) != tt.wantTroubled {
+				t.Errorf("the host goes to %q, want 443:a; problems %+v, want those of %q", got, r.Problems, tt.wantTroubled)
+			}
+			if h := r.Config.Hosts[routing.HostKey(routing.FirstPodPort, "*.home.arpa", shopHost)]; h.Managed != shopHost {
+				t.Errorf("the owner has lost its certificate: %+v", h)
+			}
+			if l := r.Config.Ports[routing.FirstPodPort].Listeners[0]; l.Managed == shopHost {
+				t.Errorf("the ListenerSet gets a certificate: %+v", l)
+			}
+		})
+	}
+}
+
+func TestWhoGetsTheHostOfAListenerSet(t *testing.T) {
+	const listener = "port: 80, protocol: HTTP, hostname: " + shopHost + ", " + fromAll
+	open := edge("{name: l, port: 80, protocol: HTTP, "+fromAll+"}", allSets)
+	reserved := edge(`{name: l, port: 80, protocol: HTTP, hostname: "*.shop.home.arpa",
+		allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: {team: a}}}}}`, allSets)
+	sharing := strings.Replace(shopRoute, "parentRefs", "annotations: {wherry.dev/share-hosts-with: b}, parentRefs", 1)
+	attached := strings.Replace(shopRoute, onEdge, "parentRefs: [{kind: ListenerSet, namespace: b, name: set}]", 1)
+	for _, tt := range []struct {
+		name               string
+		steps              [][]string
+		want, wantTroubled string
+	}{
+		{"a free name", [][]string{{open}, setOf("b", listener)}, "80:b", ""},
+		{"the owner shares it", [][]string{{open, sharing}, setOf("b", listener)}, "80:b", ""},
+		{"the owner attaches to it", [][]string{{open, attached}, setOf("b", listener)[:1]}, "80:a", ""},
+		{"a reserved name, before its route", [][]string{{reserved}, setOf("b", listener), {shopRoute}}, "80:a", "a b"},
+		{"a name that is reserved for the tenant", [][]string{{reserved}, setOf("a", listener)}, "80:a", ""},
+		{"an older ListenerSet is edited",
+			[][]string{{open}, setOf("b", "port: 80, protocol: HTTP, hostname: b.test"), setOf("a", listener), setOf("b", listener)},
+			"80:a", "b"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			c := newGatewayCluster(t)
+			namespace := &corev1.Namespace{ObjectMeta: c.meta("/a")}
+			namespace.Labels = states{"team": "a"}
+			c.put("namespaces", namespace)
+			var r Result
+			for _, objects := range tt.steps {
+				c.apply(objects...)
+				r = c.settle()
+			}
+			if got := servers(r.Config, shopHost); got != tt.want || troubled(r) != tt.wantTroubled {
+				t.Errorf("the host goes to %q, want %q; problems %+v, want those of %q", got, tt.want, r.Problems, tt.wantTroubled)
+			}
+		})
+	}
+}
+
+func TestSilenceIsNotCalledIgnored(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.apply(strings.Replace(plainApp, "parentRefs", `annotations: {wherry.dev/silence: "true"}, parentRefs`, 1))
+	c.expectGateways(expectation{hosts: "edge:80:/x />a/web"})
+}
