@@ -16,6 +16,7 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	kubeversion "github.com/wherry-project/wherry/internal/base/version"
 	"github.com/wherry-project/wherry/internal/node"
@@ -55,7 +56,7 @@ func run(ctx context.Context, c nodeconfig.Config) (err error) {
 	if err != nil {
 		return fmt.Errorf("log-level: %w", err)
 	}
-	log := telemetry.NewLogger(os.Stderr, level)
+	log, faultList := faults.Collect(telemetry.NewLogger(os.Stderr, level))
 	known, id, err := membership.Load(c, log)
 	if err != nil {
 		return err
@@ -99,6 +100,7 @@ func run(ctx context.Context, c nodeconfig.Config) (err error) {
 		return err
 	}
 	inside := kubelethttp.NewInside()
+	parts.Faults = faultList
 	parts.Cgroups = cgroups
 	parts.Machine = stats.Machine
 	parts.Inside = inside.Dial
@@ -130,6 +132,9 @@ func run(ctx context.Context, c nodeconfig.Config) (err error) {
 	renewer := membership.Renewer{Name: c.Name, Addresses: addresses, ID: id, Sign: n.Link.API.Renew, Metrics: metrics, Log: log}
 	running := []daemon.Part{
 		daemon.Debug(filepath.Join(c.RunDir, "noded-debug.sock"), nil),
+		daemon.Ready("faults", func(ctx context.Context) error {
+			return faultList.Publish(ctx, filepath.Join(c.RunDir, faults.File), log)
+		}),
 		// The grace period lets the node finish removing a pod: the kernel may need 10 s to kill the pod's processes, and
 		// 10 s more for its shim.
 		{Name: "node", Run: n.Run, Grace: 25 * time.Second},

@@ -247,6 +247,7 @@ func (n *node) conditions() []corev1.NodeCondition {
 	list := []corev1.NodeCondition{
 		{Type: assignment.DiskUnwritable, Status: corev1.ConditionFalse},
 		{Type: assignment.VolumeDirProblem, Status: corev1.ConditionFalse},
+		{Type: assignment.NodeFault, Status: corev1.ConditionFalse},
 		{Type: corev1.NodeMemoryPressure, Status: corev1.ConditionFalse},
 		{Type: corev1.NodeDiskPressure, Status: corev1.ConditionFalse},
 		{Type: corev1.NodePIDPressure, Status: corev1.ConditionFalse},

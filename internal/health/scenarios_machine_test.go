@@ -155,7 +155,7 @@ func nodeScenarios() []scenario {
 			}),
 		},
 	}
-	for _, condition := range []string{"DiskPressure", "MemoryPressure", "PIDPressure", "DiskUnwritable"} {
+	for _, condition := range []string{"DiskPressure", "MemoryPressure", "PIDPressure", "DiskUnwritable", "NodeFault"} {
 		list = append(list, scenario{
 			name:  "a node has " + condition,
 			want:  "node n1: " + condition,

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/wherry-project/wherry/internal/base/faults"
+	"github.com/wherry-project/wherry/internal/network/firewalld"
 	"github.com/wherry-project/wherry/internal/network/link"
 )
 
@@ -39,14 +41,17 @@ func (n *Network) Apply(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	if len(w.unreachable) > 0 && n.opts.Log != nil {
-		n.opts.Log.Warn("pods of other nodes cannot be reached: give either all nodes an IPv4 advertise-address, or none",
-			"nodes", w.unreachable)
+	var unreachable error
+	if len(w.unreachable) > 0 {
+		unreachable = fmt.Errorf("%s: give either all nodes an IPv4 advertise-address, or none", strings.Join(w.unreachable, ", "))
 	}
+	faults.Set(n.opts.Log, "pods of other nodes cannot be reached", unreachable)
 	// Commit the rules first: no pod may send a packet before they are in force.
-	if w.firewall, err = n.passFirewalls(ctx, w.uses); err != nil {
+	found, err := n.passFirewalls(ctx, w.uses)
+	if err != nil {
 		return err
 	}
+	w.firewall = found.needMark
 	for _, t := range n.tables {
 		w.forwarding[t.Family] = n.forwardingOf(t.Family, k)
 		if err := t.Apply(ctx, n.rules, render(t.Family, cfg, w)); err != nil {
@@ -62,6 +67,10 @@ func (n *Network) Apply(ctx context.Context, cfg Config) error {
 	if err := n.reconcile(w); err != nil {
 		return err
 	}
+	if found.firewalld { // last, since it may be slow, and its rules trust the addresses that the tables above check
+		found.obstacles = errors.Join(found.obstacles, firewalld.Apply(ctx, n.opts.SystemBus, firewalldRules(cfg, w)))
+	}
+	faults.Set(n.opts.Log, FirewallFault, found.obstacles)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.now = w.settings

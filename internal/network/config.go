@@ -29,7 +29,9 @@ type Options struct {
 	// NetNS is the path of the node's network namespace. Empty means the caller's own, which
 	// noded uses.
 	NetNS string
-	// Log receives warnings about firewalls; nil discards them.
+	// SystemBus is the socket of the D-Bus on which firewalld answers, if the node has it.
+	SystemBus string
+	// Log receives faults; nil discards them.
 	Log *slog.Logger
 }
 
@@ -63,6 +65,8 @@ type Config struct {
 	Clients []netip.Prefix
 	// LocalAddresses are added to the node's lo, for the cluster DNS. Only port 53 can be reached there.
 	LocalAddresses []netip.Addr
+	// ReplicaLink has the node's address on the link for replicated volumes, and the link's UDP port. Both pass firewalld.
+	ReplicaLink netip.AddrPort
 	// Masquerade replaces the source address of pods by the node's in connections to destinations
 	// outside the cluster.
 	Masquerade bool

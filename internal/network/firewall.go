@@ -3,27 +3,24 @@ package network
 import (
 	"context"
 	"errors"
-	"os"
+	"fmt"
 	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/netns"
+	"github.com/wherry-project/wherry/internal/network/firewalld"
 	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
 // A packet has to pass the filter chains of all programs, and a firewall such as ufw drops forwarded
 // packets by default. Therefore the packets of the pod network get a mark, and a rule at the beginning
 // of the firewall's chains accepts packets with the mark. Rules that an administrator puts before this
-// rule still apply to pods.
+// rule still apply to pods. firewalld owns its chains and cannot match a mark, so it gets rules with addresses.
 
-// firewalls are the chains of known firewalls: iptables, and with it ufw and Docker; firewalld; ip6tables.
+// firewalls are the chains of iptables and ip6tables, and so of ufw and Docker.
 var firewalls = []nft.ForeignChain{
 	{Family: nft.IPv4, Table: "filter", Chain: "FORWARD"},
 	{Family: nft.IPv4, Table: "filter", Chain: "INPUT"},
-	{Family: nft.Inet, Table: "firewalld", Chain: "filter_FORWARD"},
-	{Family: nft.Inet, Table: "firewalld", Chain: "filter_INPUT"},
 	{Family: nft.IPv6, Table: "filter", Chain: "FORWARD"},
 	{Family: nft.IPv6, Table: "filter", Chain: "INPUT"},
 }
@@ -33,50 +30,95 @@ const (
 	PassMark = 0x2000
 	// passComment identifies the rules in the chains of firewalls.
 	passComment = "wherry: the pod network"
-	// priorityPass is before the filter chains.
-	priorityPass = nft.PriorityFilter - 1
+	// PriorityPass is where packets get the mark: after the mangle chains, and before even an early filter chain.
+	PriorityPass = nft.PriorityFilter - 140
+
+	firewalldTable = "firewalld"
 )
 
-// passFirewalls makes all firewalls accept packets with the mark, and reports whether it found a firewall.
-func (n *Network) passFirewalls(ctx context.Context, used func(nft.Family) bool) (found bool, err error) {
-	var problem string
-	for _, at := range firewalls {
-		if !used(at.Family) {
+// foundFirewalls describes the firewalls of a machine.
+type foundFirewalls struct {
+	needMark  bool
+	firewalld bool
+	obstacles error // what the administrator has to change
+}
+
+// passFirewalls makes the chains of iptables accept packets with the mark, and examines the other firewalls.
+func (n *Network) passFirewalls(ctx context.Context, used func(nft.Family) bool) (found foundFirewalls, err error) {
+	filters, err := n.rules.Filters(ctx)
+	if err != nil {
+		return found, err
+	}
+	filters = slices.DeleteFunc(filters, func(f nft.Filter) bool { return !used(f.Family) })
+	found.firewalld = slices.ContainsFunc(filters, isFirewalld)
+	found.needMark = slices.ContainsFunc(filters, func(f nft.Filter) bool { return f.Base && !isFirewalld(f) })
+	obstacles := []error{checkChains(ctx, n.rules, filters)}
+	accept := nft.Rule{nft.HasMark(PassMark), nft.Do(nft.Verdict{Action: nft.Accept})}
+	for _, f := range filters {
+		if !slices.Contains(firewalls, f.ForeignChain) {
 			continue
 		}
-		exists, err := n.rules.Insert(ctx, at, passComment, nft.Rule{nft.HasMark(PassMark), nft.Do(nft.Verdict{Action: nft.Accept})})
-		if errors.Is(err, unix.EPERM) {
-			problem = "firewalld owns its rules and may block pods: set NftablesTableOwner=no in firewalld.conf, " +
-				"or add the pods' addresses to the zone trusted"
-			continue
+		if _, err := n.rules.Insert(ctx, f.ForeignChain, passComment, accept); errors.Is(err, unix.EPERM) {
+			obstacles = append(obstacles, fmt.Errorf("%w: remove the flag owner from that table", err))
 		} else if err != nil {
-			return false, err
+			return found, err
 		}
-		found = found || exists
 	}
-	if problem == "" && n.legacyFilter() {
-		problem = "iptables-legacy has filter rules, which may block pods: use iptables-nft, or accept the pods' addresses in FORWARD"
+	for _, family := range []nft.Family{nft.IPv4, nft.IPv6} {
+		if used(family) {
+			legacy, err := checkLegacy(ctx, n.opts.NetNS, family)
+			found.needMark = found.needMark || legacy
+			obstacles = append(obstacles, err)
+		}
 	}
-	if problem != "" && problem != n.problem && n.opts.Log != nil {
-		n.opts.Log.Warn(problem)
-	}
-	n.problem = problem
+	found.obstacles = errors.Join(obstacles...)
 	return found, nil
 }
 
-// legacyFilter reports whether there are rules of iptables-legacy that filter packets.
-func (n *Network) legacyFilter() bool {
-	var names []byte
-	err := netns.Do(n.opts.NetNS, func() (err error) {
-		names, err = os.ReadFile("/proc/thread-self/net/ip_tables_names")
-		return err
-	})
-	return err == nil && slices.Contains(strings.Fields(string(names)), "filter") // usually, the file is missing
+func isFirewalld(f nft.Filter) bool { return f.Table == firewalldTable }
+
+// firewalldRules accepts what markForwarded, markInput and the link for replicas mark. firewalld itself accepts answers, and
+// connections that a Service has translated.
+func firewalldRules(all Config, w wanted) (out firewalld.Config) {
+	for _, family := range []nft.Family{nft.IPv4, nft.IPv6} {
+		cfg := all.of(family)
+		for _, pods := range podRanges(cfg) {
+			out.Forward = append(out.Forward, firewalld.Rule{From: pods})
+		}
+		for _, own := range cfg.PodCIDRs {
+			for _, node := range w.direct {
+				if family.Has(node) {
+					out.Forward = append(out.Forward, firewalld.Rule{From: host(node), To: own})
+				}
+			}
+			for _, a := range cfg.LocalAddresses {
+				for _, proto := range []string{"tcp", "udp"} {
+					out.Input = append(out.Input, firewalld.Rule{From: own, To: host(a), Protocol: proto, Port: dnsPort})
+				}
+			}
+		}
+	}
+	for _, node := range w.remote {
+		out.Input = append(out.Input, firewalld.Rule{From: host(node), Protocol: "udp", Port: all.VXLANPort})
+	}
+	if link := all.ReplicaLink; link.IsValid() && len(all.Peers) > 0 {
+		out.Input = append(out.Input, firewalld.Rule{To: host(link.Addr())}) // the link's own rules guard this address
+		for _, node := range slices.Concat(w.direct, w.remote) {
+			out.Input = append(out.Input, firewalld.Rule{From: host(node), Protocol: "udp", Port: link.Port()})
+		}
+	}
+	return out
 }
 
-// leaveFirewalls deletes the rules that passFirewalls has inserted.
+// leaveFirewalls deletes the rules that passFirewalls has inserted, and the policies in firewalld.
 func (n *Network) leaveFirewalls(ctx context.Context) error {
-	var errs []error
+	filters, err := n.rules.Filters(ctx)
+	errs := []error{err}
+	if slices.ContainsFunc(filters, isFirewalld) {
+		if err := firewalld.Remove(ctx, n.opts.SystemBus); err != nil {
+			errs = append(errs, fmt.Errorf("remove the policies from firewalld: %w", err))
+		}
+	}
 	for _, at := range firewalls {
 		errs = append(errs, n.rules.DeleteInserted(ctx, at, passComment))
 	}
@@ -100,7 +142,7 @@ func markForwarded(cfg Config) nft.Chain {
 	mark := nft.AddMark(PassMark)
 	c := nft.Chain{
 		Name:  "pass-forward",
-		Hook:  &nft.Hook{Type: "filter", At: nft.Forward, Priority: priorityPass},
+		Hook:  &nft.Hook{Type: "filter", At: nft.Forward, Priority: PriorityPass},
 		Rules: []nft.Rule{{nft.LinkLike(nft.InputLink, podLinkPrefix), mark}},
 	}
 	ranges := podRanges(cfg)
@@ -129,7 +171,7 @@ const dnsPort = 53
 // cannot reach other ports of the node unless the firewall allows it.
 func markInput(cfg Config, tunnel bool) nft.Chain {
 	mark := nft.AddMark(PassMark)
-	c := nft.Chain{Name: "pass-input", Hook: &nft.Hook{Type: "filter", At: nft.Input, Priority: priorityPass}}
+	c := nft.Chain{Name: "pass-input", Hook: &nft.Hook{Type: "filter", At: nft.Input, Priority: PriorityPass}}
 	for _, a := range cfg.LocalAddresses {
 		for _, proto := range []uint8{protoTCP, protoUDP} {
 			c.Rules = append(c.Rules, nft.Rule{

@@ -3,12 +3,19 @@ package network
 import (
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"net"
 	"net/netip"
+	"os/exec"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/netns"
+	"github.com/wherry-project/wherry/internal/network/firewalld"
 	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/network/nft"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -53,9 +60,9 @@ func blocked(ns, address string) (no bool, err error) {
 // TestFirewall enables a default-deny firewall, like ufw. The pod network must keep working, and
 // nothing else may become reachable.
 func TestFirewall(t *testing.T) {
-	for i, encap := range []Encapsulation{EncapNever, EncapAlways} {
-		forward, input := firewalls[2*i], firewalls[2*i+1]
-		t.Run(forward.Table, func(t *testing.T) {
+	for name, encap := range map[string]Encapsulation{"routes": EncapNever, "VXLAN": EncapAlways} {
+		forward, input := firewalls[0], firewalls[1]
+		t.Run(name, func(t *testing.T) {
 			l := newLab(t)
 			ns1, ns2, out := l.host("h1", "10.0.0.1/24"), l.host("h2", "10.0.0.2/24"), l.host("out", "10.0.0.9/24")
 			n1, n2 := l.node(ns1), l.node(ns2)
@@ -157,5 +164,60 @@ func TestPublishedPort(t *testing.T) {
 	l.apply(n2, config(2, 1))
 	for _, p := range []Pod{l.attach(n2, "near"), l.attach(n1, "far")} {
 		l.wantSeen(p.NetNS, "10.0.0.2:8080", "172.17.0.1")
+	}
+}
+
+// TestUnknownFirewalls checks which tables of other programs are a fault, and that no such table stops Apply.
+func TestUnknownFirewalls(t *testing.T) {
+	program, err := exec.LookPath("nft")
+	testkit.Needs(t, err == nil, "nft is not installed: run scripts/deps.sh test")
+	l := newLab(t)
+	ns := l.host("h1", "10.0.0.1/24")
+	n := l.node(ns)
+	var list *faults.List
+	n.opts.Log, list = faults.Collect(slog.New(slog.DiscardHandler))
+	for _, tt := range []struct{ name, table, hook, rules, want string }{
+		{"open", "inet own", "forward", "", ""},
+		{"policy", "inet own", "forward", "policy drop; ct state established accept;", "inet own c"},
+		{"last rule", "ip own", "input", "tcp dport 22 accept; counter reject;", "ip own c"},
+		{"jump", "inet own", "forward", "jump deny;", "inet own c"},
+		{"block list", "inet own", "input", "ip saddr 192.0.2.1 drop; tcp dport 23 jump deny;", ""},
+		{"remedied", "inet own", "forward", "policy drop; mark and 0x2000 != 0 accept;", ""},
+		{"another mark", "inet own", "forward", "policy drop; mark and 0x4000 != 0 accept;", "inet own c"},
+		{"remedy too late", "inet own", "forward", "goto deny; mark and 0x2000 != 0 accept;", "inet own c"},
+		{"unused family", "ip6 own", "forward", "policy drop;", ""},
+		{"firewalld is dead", "inet firewalld", "forward", "reject;", "restart firewalld"},
+	} {
+		script := fmt.Sprintf("flush ruleset; table %s { chain deny { drop; }; chain c { type filter hook %s priority 0; %s }; }",
+			tt.table, tt.hook, tt.rules)
+		if err := netns.Do(ns, exec.CommandContext(t.Context(), program, script).Run); err != nil {
+			t.Fatalf("nft %s: %v", script, err)
+		}
+		l.apply(n, config(1, 2))
+		if got := list.All(); (len(got) == 0) != (tt.want == "") || !strings.Contains(fmt.Sprint(got), tt.want) {
+			t.Errorf("%s: the faults are %v, want %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestFirewalldRules(t *testing.T) {
+	cfg := config(1, 2).withDefaults()
+	cfg.ClusterCIDRs = []netip.Prefix{prefix("10.244.0.0/16")}
+	cfg.ReplicaLink = netip.MustParseAddrPort("169.254.9.9:7444")
+	got := firewalldRules(cfg, wanted{direct: []netip.Addr{addr("10.0.0.2")}, remote: []netip.Addr{addr("10.1.0.3")}})
+	pods, dns, near, far := prefix("10.244.1.0/24"), prefix("10.96.0.10/32"), prefix("10.0.0.2/32"), prefix("10.1.0.3/32")
+	want := firewalld.Config{
+		Forward: []firewalld.Rule{{From: cfg.ClusterCIDRs[0]}, {From: near, To: pods}},
+		Input: []firewalld.Rule{
+			{From: pods, To: dns, Protocol: "tcp", Port: 53},
+			{From: pods, To: dns, Protocol: "udp", Port: 53},
+			{From: far, Protocol: "udp", Port: 8472},
+			{To: prefix("169.254.9.9/32")},
+			{From: near, Protocol: "udp", Port: 7444},
+			{From: far, Protocol: "udp", Port: 7444},
+		},
+	}
+	if !slices.Equal(got.Forward, want.Forward) || !slices.Equal(got.Input, want.Input) {
+		t.Errorf("the rules are\n%v, want\n%v", got, want)
 	}
 }

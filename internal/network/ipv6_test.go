@@ -57,7 +57,7 @@ func TestDualStackRestart(t *testing.T) {
 			t.Errorf("every Apply would replace the route %+v; the kernel has %+v", r, k.routes)
 		}
 	}
-	block(t, ns, firewalls[5], firewalls[4])
+	block(t, ns, firewalls[3], firewalls[2])
 	l.apply(n, cfg)
 	b := l.attach(n, "b")
 	l.serve(a.NetNS, ":80")

@@ -20,6 +20,8 @@ type ruleset interface {
 	Watch(ctx context.Context, changed func(), tables ...nft.TableID) error
 	Insert(ctx context.Context, at nft.ForeignChain, comment string, r nft.Rule) (exists bool, err error)
 	DeleteInserted(ctx context.Context, at nft.ForeignChain, comment string) error
+	Filters(ctx context.Context) ([]nft.Filter, error)
+	Drops(ctx context.Context, f nft.Filter, mark uint32) (bool, error)
 	Close() error
 }
 
@@ -39,7 +41,6 @@ type Network struct {
 
 	applying sync.Mutex // one Apply or Remove at a time; guards the fields below
 	tables   []*nft.Owned
-	problem  string // the last warning about a firewall
 }
 
 // Open returns a Network that knows the pods which an earlier process attached, so that their
@@ -69,10 +70,7 @@ func (n *Network) Close() error {
 // Watch runs until ctx ends and calls changed when another program has changed the network's rules, its
 // routes or the rules of a firewall, so that the caller can repair them with Apply.
 func (n *Network) Watch(ctx context.Context, changed func()) error {
-	tables := nft.BothFamilies(tableName)
-	for _, f := range firewalls {
-		tables = append(tables, nft.TableID{Family: f.Family, Name: f.Table})
-	}
+	tables := append(nft.BothFamilies(tableName), nft.ForeignTables())
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return n.rules.Watch(ctx, changed, tables...) })
 	group.Go(func() error {

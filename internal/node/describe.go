@@ -19,6 +19,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/eviction"
 	"github.com/wherry-project/wherry/internal/node/netsync"
@@ -72,6 +73,7 @@ type describer struct {
 	hasCSI         bool
 	monitor        *eviction.Monitor // may be nil
 	disk           *diskMonitor
+	faults         *faults.List
 	readiness      func() (networkReady, shuttingDown bool)
 	log            *slog.Logger
 }
@@ -231,12 +233,30 @@ func (d *describer) conditions() []corev1.NodeCondition {
 		ready.Message = "node is shutting down"
 	}
 	list := append(d.monitor.Conditions(), ready)
-	list = slices.Insert(list, 0, d.disk.condition(), d.volumeDirCondition()) // tools expect Ready to be last
+	// Tools expect Ready to be last.
+	list = slices.Insert(list, 0, d.disk.condition(), d.volumeDirCondition(), faultCondition(d.faults.All()))
 	for i := range list {
 		list[i].LastHeartbeatTime = now
 		list[i].LastTransitionTime = now
 	}
 	return list
+}
+
+// faultCondition lists the lasting faults.
+func faultCondition(all []faults.Fault) corev1.NodeCondition {
+	var lasting []string
+	for _, f := range all {
+		if f.Lasting {
+			lasting = append(lasting, f.String())
+		}
+	}
+	c := corev1.NodeCondition{Type: assignment.NodeFault, Status: corev1.ConditionFalse, Reason: "NoFault", Message: "noded has no fault"}
+	if len(lasting) > 0 {
+		c.Status = corev1.ConditionTrue
+		c.Reason = "LastingFault"
+		c.Message = fmt.Sprintf("%.1000s", strings.Join(lasting, "; "))
+	}
+	return c
 }
 
 // volumeDirCondition says whether the disk of the local volumes is missing or full.

@@ -24,6 +24,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api/events"
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
 	"github.com/wherry-project/wherry/internal/node/devices"
@@ -146,7 +147,9 @@ type Parts struct {
 	Refused func(stream context.Context) error
 	// Revoked means that the node's key is known to be removed at the start. No pod of the checkpoint starts then.
 	Revoked bool
-	Log     *slog.Logger
+	// Faults has the faults of Log; it may be nil.
+	Faults *faults.List
+	Log    *slog.Logger
 }
 
 func (p *Parts) listSandboxes(ctx context.Context) ([]runtime.Sandbox, error) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/node/eviction"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 )
@@ -40,7 +41,7 @@ func (n *Node) evict(pod *corev1.Pod, e eviction.Eviction) <-chan struct{} {
 		close(gone)
 		return gone
 	}
-	n.log.Warn("evicting pod", "pod", pod.Namespace+"/"+pod.Name, "why", e.Message)
+	faults.Unlisted(n.log).Warn("evicting pod", "pod", pod.Namespace+"/"+pod.Name, "why", e.Message)
 	if e.Signal != "" && !podstate.Done(pod) {
 		n.metrics.evictions.WithLabelValues(e.Signal).Inc()
 	}

@@ -243,6 +243,7 @@ func (n *Node) newStatusReporter() *statusReporter {
 		hasCSI:         n.parts.CSI != nil,
 		monitor:        n.monitor,
 		disk:           n.disk,
+		faults:         n.parts.Faults,
 		readiness:      n.pods.readiness,
 		log:            n.log,
 	}

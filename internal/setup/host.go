@@ -31,8 +31,8 @@ type host struct {
 }
 
 // localHost returns the machine on which the program runs.
-func localHost() (*host, error) {
-	machine, err := doctor.Local()
+func localHost(ctx context.Context) (*host, error) {
+	machine, err := doctor.Local(ctx)
 	if err != nil {
 		return nil, err
 	}

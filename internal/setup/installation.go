@@ -26,6 +26,7 @@ type settings struct {
 	advertised
 	Name            string   `json:"name"`
 	DataDir         string   `json:"data-dir"`
+	RunDir          string   `json:"run-dir"`
 	Lead            string   `json:"lead"`
 	VolumeDir       string   `json:"volume-dir"`
 	PodCIDR         string   `json:"pod-cidr"`

@@ -37,7 +37,7 @@ func (j *job) create(ctx context.Context) (Invitation, error) {
 	if j.member.joined() {
 		postponed = []string{"api-address"}
 	}
-	if err := j.check(ctx, append(postponed, doctor.Replicas)...); err != nil {
+	if err := j.check(ctx, append(postponed, doctor.Replicas, doctor.Noded)...); err != nil {
 		return Invitation{}, err
 	}
 	args := []string{"init"}
@@ -93,7 +93,7 @@ func (j *job) foreignKubeconfig() error {
 }
 
 func (j *job) join(ctx context.Context) error {
-	if err := j.check(ctx, doctor.Replicas); err != nil {
+	if err := j.check(ctx, doctor.Replicas, doctor.Noded); err != nil {
 		return err
 	}
 	members := strings.Join(j.members, ",")

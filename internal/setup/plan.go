@@ -85,6 +85,7 @@ func (j *job) planRoles() {
 		Ports:   []uint16{nodePort},
 	}
 	j.plan.VolumeDir = cmp.Or(j.VolumeDir, j.node.volumeDir())
+	j.plan.RunDir = cmp.Or(j.node.RunDir, "/run/wherry")
 	j.plan.Joining = j.Join != "" || j.member.joined()
 }
 

@@ -51,7 +51,7 @@ type Invitation struct {
 // Check runs the checks of Create or, with Options.Join, of Join. On a machine in a cluster, it checks the
 // daemons that the machine has.
 func Check(ctx context.Context, o Options) error {
-	h, err := localHost()
+	h, err := localHost(ctx)
 	if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func Check(ctx context.Context, o Options) error {
 
 // Create creates a cluster on this machine, and returns when it is ready.
 func Create(ctx context.Context, o Options) (Invitation, error) {
-	h, err := localHost()
+	h, err := localHost(ctx)
 	if err != nil {
 		return Invitation{}, err
 	}
@@ -69,7 +69,7 @@ func Create(ctx context.Context, o Options) (Invitation, error) {
 
 // Join joins this machine to a cluster, and returns when it is ready.
 func Join(ctx context.Context, o Options) error {
-	h, err := localHost()
+	h, err := localHost(ctx)
 	if err != nil {
 		return err
 	}

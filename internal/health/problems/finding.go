@@ -87,6 +87,7 @@ const (
 	aspectConfig    Aspect = "config"
 	aspectCordon    Aspect = "cordon"
 	aspectDisk      Aspect = "disk"
+	aspectFault     Aspect = "fault"
 	aspectIssuer    Aspect = "issuer"
 	aspectMemory    Aspect = "memory"
 	aspectNetwork   Aspect = "network"

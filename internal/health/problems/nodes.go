@@ -2,6 +2,7 @@ package problems
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -112,6 +113,10 @@ func checkNodeConditions(s *search, n *corev1.Node) {
 			s.add(f)
 		}
 	}
+	if f := s.find(nodeKey(n.Name), aspectFault); f != nil { // noded also logs the consequences of these two
+		f.blame(unwritableDisk(s, f.Key))
+		f.blame(s.find(f.Key, aspectNetwork))
+	}
 }
 
 // pressureHold begins the advice for the conditions that outlast their cause.
@@ -157,6 +162,11 @@ func conditionFinding(node string, c corev1.NodeCondition) *Finding {
 		f.Cause = "it is short of process IDs: " + c.Message
 		f.Advice = pressureHold + "Find the pod with the most processes"
 		f.Remedy = remedy.On(node, "systemd-cgtop -t -n 1")
+	case c.Type == assignment.NodeFault:
+		f.Aspect = aspectFault
+		f.Cause = "its noded reports: " + strings.ReplaceAll(c.Message, "`", `"`) // a node's words must not look like Wherry's remedy
+		f.Advice = "See all faults of that machine, and their remedies"
+		f.Remedy = remedy.On(node, "sudo wherry doctor")
 	case c.Type == corev1.NodeNetworkUnavailable, c.Reason == "AssignmentStale":
 		f.Aspect = aspectNetwork
 		f.Reason = "NodeNotReady"

@@ -167,7 +167,7 @@ func (a *speaker) commit(ctx context.Context) error {
 
 // run implements Announcer.Run for one family.
 func (a *speaker) run(ctx context.Context) {
-	problem := ""
+	var logged time.Time
 	for {
 		select {
 		case <-ctx.Done():
@@ -179,8 +179,8 @@ func (a *speaker) run(ctx context.Context) {
 			if err == nil {
 				break
 			}
-			if text := err.Error(); text != problem {
-				problem = text
+			if time.Since(logged) > 15*time.Second { // only a repeated warning becomes a lasting fault
+				logged = time.Now()
 				a.log.Warn("announce service addresses failed; retrying", "err", err)
 			}
 			select {

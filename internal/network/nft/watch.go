@@ -26,6 +26,9 @@ type TableID struct {
 	Name   string
 }
 
+// ForeignTables stands, in Watch, for the chains and rules in all tables of other programs.
+func ForeignTables() TableID { return TableID{Name: "*"} }
+
 // watched records the changes that other programs made.
 type watched struct {
 	mu sync.Mutex
@@ -70,6 +73,10 @@ func (w *watched) isModified(family Family, table string) bool {
 // see records a change that another program has made to one of the tables.
 func (w *watched) see(m netlink.Message, tables []TableID) bool {
 	id := changedTable(m)
+	// The later types of messages are about sets, which programs such as CrowdSec change all the time.
+	if !slices.Contains(tables, id) && isForeign(id.Name) && m.Header.Type&0xff <= unix.NFT_MSG_DELRULE {
+		id = ForeignTables()
+	}
 	if !slices.Contains(tables, id) {
 		return false
 	}

@@ -38,7 +38,7 @@ func render(family nft.Family, w wanted) *nft.Table {
 		}
 	}
 	hook(nft.Prerouting, nft.PriorityRaw, r.prerouting)
-	hook(nft.Input, nft.PriorityFilter-1, r.input) // before firewalls
+	hook(nft.Input, network.PriorityPass, r.input)
 	hook(nft.Forward, nft.PriorityFilter, r.forward)
 	hook(nft.Output, nft.PriorityRaw, r.output)
 	hook(nft.Postrouting, nft.PriorityFilter, r.postrouting)

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
@@ -203,7 +204,7 @@ func (w *watch) giveUp(ctx context.Context, g gauge, l level, key string, pods [
 		}
 		i.told = time.Now()
 		i.obstacle = g.explain(ctx, l, sum)
-		w.node.Log.Warn("pressure cannot be relieved", "signal", g.signal, "obstacle", i.obstacle)
+		faults.Unlisted(w.node.Log).Warn("pressure cannot be relieved", "signal", g.signal, "obstacle", i.obstacle)
 		w.node.Event(corev1.EventTypeWarning, "ReclaimFailed", i.obstacle)
 	}
 	i.tried = time.Now()

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/network/announce"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
@@ -185,7 +186,7 @@ func (h *Host) clean(ctx context.Context, c nodeconfig.Config) (pods int, err er
 	}
 	state := []string{
 		"pods", "netns", "volumes", "status", "hooks", "frozen", "drbd-minors", nodeconfig.ReplicaSessions, "devices.json",
-		"noded-debug.sock", pki.PublishedFile,
+		"noded-debug.sock", pki.PublishedFile, faults.File,
 	}
 	for _, name := range state {
 		if err := os.RemoveAll(beneath.Join(c.RunDir, name)); err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/announce"
+	"github.com/wherry-project/wherry/internal/network/firewalld"
 	"github.com/wherry-project/wherry/internal/network/netpolicy"
 	"github.com/wherry-project/wherry/internal/network/replicalink"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
@@ -77,7 +78,8 @@ func Open(ctx context.Context, c nodeconfig.Config, metrics *prometheus.Registry
 	if err != nil {
 		return h, fmt.Errorf("open the runtime: %w", err)
 	}
-	if h.Network, err = network.Open(ctx, network.Options{RunDir: filepath.Join(c.RunDir, "netns"), Log: log}); err != nil {
+	h.Network, err = network.Open(ctx, network.Options{RunDir: filepath.Join(c.RunDir, "netns"), SystemBus: firewalld.SystemBus, Log: log})
+	if err != nil {
 		return h, fmt.Errorf("open the pod network: %w", err)
 	}
 	if h.Services, err = svcproxy.Open(ctx, svcproxy.Options{}); err != nil {

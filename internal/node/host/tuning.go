@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"path/filepath"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
@@ -29,7 +31,7 @@ func SizeConntrack(ctx context.Context, setting int64, log *slog.Logger) error {
 	// On a shared kernel the table belongs to the host, which is worth a warning only if the user has asked for a size.
 	expected := setting == 0 && errors.Is(err, network.ErrSharedKernel)
 	if err != nil && !expected {
-		log.Warn("size the conntrack table failed", "entries", entries, "err", err)
+		faults.Set(log, "size the conntrack table failed", fmt.Errorf("%w: correct conntrack-max in noded.yaml, and restart noded", err))
 	}
 	<-ctx.Done()
 	return nil

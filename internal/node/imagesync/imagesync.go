@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/image/imports"
 	"github.com/wherry-project/wherry/internal/node/instances"
@@ -65,9 +66,7 @@ func (s *Syncer) SetList(obj api.Object) {
 	}
 	s.list = obj
 	list, err := imports.Read(obj)
-	if err != nil {
-		s.cfg.Log.Error("read the list of imported images failed", "err", err)
-	}
+	faults.Set(s.cfg.Log, "read the list of imported images failed", err)
 	var own []images.Import
 	for _, e := range list {
 		if e.For(s.cfg.Store.Arch()) {

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
@@ -122,9 +123,7 @@ func (c *Members) storeLocked(m record) {
 	}
 	err := m.save(c.file)
 	c.unsaved = err != nil
-	if c.unsaved {
-		c.log.Warn("write cluster.json failed", "err", err)
-	}
+	faults.Set(c.log, "write cluster.json failed", err)
 }
 
 // Seeds returns all addresses to try when no member answers at its known address.

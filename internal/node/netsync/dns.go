@@ -3,12 +3,14 @@ package netsync
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/netip"
 	"os"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/dns"
 	"github.com/wherry-project/wherry/internal/network"
 )
@@ -18,7 +20,7 @@ func (s *Syncer) startDNS(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.dns != nil {
-		s.dns.SetUpstreams(s.cfg.upstreams()) // DHCP may have changed the node's resolvers
+		s.cfg.setUpstreams(s.dns) // DHCP may have changed the node's resolvers
 		s.dns.SetDomains(s.view.DNSForward())
 		return
 	}
@@ -38,9 +40,7 @@ func (s *Syncer) startDNS(ctx context.Context) {
 		s.netChanged.Retry()
 		return
 	}
-	if own := server.SetUpstreams(s.cfg.upstreams()); len(own) > 0 {
-		s.cfg.Log.Warn("ignoring upstream resolvers that point to this DNS server", "resolvers", own)
-	}
+	s.cfg.setUpstreams(server)
 	server.SetDomains(s.view.DNSForward())
 	server.SetRecords(s.view.Records())
 	s.dns = server
@@ -105,6 +105,16 @@ func (c *Config) nodeResolvConf() dns.ResolvConf {
 		c.Log.Warn("read the node's resolv.conf failed", "err", err)
 	}
 	return conf
+}
+
+// setUpstreams gives the server its resolvers. The server ignores its own address among them.
+func (c *Config) setUpstreams(server *dns.Server) {
+	upstreams := c.upstreams()
+	var err error
+	if own := server.SetUpstreams(upstreams); len(own) > 0 && len(own) == len(upstreams) {
+		err = fmt.Errorf("the only resolver %v is the cluster's DNS itself: set dns-upstream in noded.yaml, and restart noded", own)
+	}
+	faults.Set(c.Log, "pods cannot resolve names outside the cluster", err)
 }
 
 // upstreams returns the resolvers for names outside the cluster.

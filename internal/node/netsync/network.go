@@ -2,13 +2,19 @@ package netsync
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/netcheck"
+	"github.com/wherry-project/wherry/internal/network/replicalink"
 )
 
 // syncNetwork applies the pod network of the view, and retries after errors.
@@ -26,10 +32,13 @@ func (s *Syncer) syncNetwork(ctx context.Context) {
 		unrouted := s.view.UnroutedNodes()
 		s.mu.Unlock()
 		before = s.report(before, nodeProblems(unrouted))
+		faults.Set(s.cfg.Log, "the pod ranges of other nodes are not routed", unroutedError(unrouted))
 		if !ok {
 			s.progress.tried(&s.progress.network, revision, nil)
 			continue
 		}
+		// Also without volumes: a noded that starts does not know them yet, and must not interrupt their replication.
+		cfg.ReplicaLink = netip.AddrPortFrom(replicalink.Address(s.cfg.Node), replicalink.Port)
 		err := s.cfg.Network.Apply(ctx, cfg)
 		s.progress.tried(&s.progress.network, revision, err)
 		if err != nil {
@@ -49,6 +58,14 @@ func (s *Syncer) syncNetwork(ctx context.Context) {
 			s.cfg.Log.Info("pod network configured", "range", cfg.PodCIDRs, "peers", len(cfg.Peers))
 		}
 	}
+}
+
+func unroutedError(unrouted map[string]string) error {
+	var errs []error
+	for _, name := range slices.Sorted(maps.Keys(unrouted)) {
+		errs = append(errs, fmt.Errorf("%s: %s", name, unrouted[name]))
+	}
+	return errors.Join(errs...)
 }
 
 func nodeProblems(unrouted map[string]string) (out []problem) {

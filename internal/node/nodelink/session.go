@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/pki"
 )
@@ -69,7 +70,7 @@ func (l *Link) runSessions(ctx, linkCtx context.Context, addr string) {
 			severity = slog.LevelWarn
 		}
 		pause := retry.Next()
-		l.cfg.Log.Log(ctx, severity, "session to a control plane member ended", "member", addr, "retry", pause, "err", err)
+		faults.Unlisted(l.cfg.Log).Log(ctx, severity, "session to a control plane member ended", "member", addr, "retry", pause, "err", err)
 		severity = slog.LevelDebug
 		t := time.NewTimer(pause/2 + rand.N(pause))
 		select {
@@ -188,9 +189,7 @@ func (l *Link) adopt(cas []byte) {
 	if len(cas) == 0 || l.cfg.Adopt == nil {
 		return
 	}
-	if err := l.cfg.Adopt(cas); err != nil {
-		l.cfg.Log.Warn("adopt the cluster's CA failed", "err", err)
-	}
+	faults.Set(l.cfg.Log, "adopt the cluster's CA failed", l.cfg.Adopt(cas))
 }
 
 // remove passes on the keys of removed members, and ends the sessions with these members.

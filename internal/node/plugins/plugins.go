@@ -182,7 +182,7 @@ func (w *watcher) serve(ctx context.Context, socket string) {
 			return
 		}
 		if ctx.Err() == nil {
-			w.log.Warn("register plug-in failed", "socket", socket, "err", err)
+			w.log.Warn("register plug-in failed; if it was uninstalled, remove its socket", "socket", socket, "err", err)
 		}
 		if retry.Wait(ctx) != nil {
 			return

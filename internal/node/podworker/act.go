@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
@@ -132,7 +133,7 @@ func (w *Worker) afterTearDown(err error) {
 	s.tearing = false
 	if err != nil {
 		err = w.record.setUp(messages.FailedKillPod, fmt.Errorf("tear down the pod: %w", err))
-		w.log.Warn("pod step failed", "step", teardown, "err", err)
+		faults.Unlisted(w.log).Warn("pod step failed", "step", teardown, "err", err)
 		return
 	}
 	s.problem = nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/projects"
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
@@ -294,7 +295,7 @@ func (w *Worker) Run(ctx context.Context) {
 			err := w.act(ctx, s)
 			w.metrics.step(p, began)
 			if err != nil && ctx.Err() == nil {
-				w.log.Warn("pod step failed", "step", s.kind, "container", s.container, "err", err)
+				faults.Unlisted(w.log).Warn("pod step failed", "step", s.kind, "container", s.container, "err", err)
 			}
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -27,7 +28,7 @@ func (w *worker) rest(in input, obstacle error) {
 		problem = w.set.cfg.Network.ReplicaProblem(w.protocol.session.Link.Peer)
 	}
 	if problem != "" && problem != w.problem {
-		w.log.Warn("a replicated volume needs attention", "problem", problem)
+		faults.Unlisted(w.log).Warn("a replicated volume needs attention", "problem", problem)
 	}
 	w.problem = problem
 	report := w.newReport(in, obstacle)

@@ -21,6 +21,7 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/volumes"
@@ -241,9 +242,11 @@ func (d *Drivers) publishDrivers(ctx context.Context) {
 			continue // Apply signals when the Node arrives
 		}
 		described := describeDrivers(self, d.registry.List())
+		var ignored error
 		for _, p := range described.problems {
-			d.log.Warn("ignoring CSI driver", "err", p)
+			ignored = errors.Join(ignored, errors.New(p))
 		}
+		faults.Set(d.log, "ignoring CSI driver", ignored)
 		text, err := json.Marshal(described.object)
 		if err == nil && string(text) == done && described.node.empty() {
 			continue

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 )
@@ -50,7 +51,7 @@ func (w *diskWatch) remind() {
 		return
 	}
 	if reason != "" {
-		w.log.Warn("the disk of the volumes needs attention", "reason", reason, "problem", message)
+		faults.Unlisted(w.log).Warn("the disk of the volumes needs attention", "reason", reason, "problem", message)
 		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: w.node, UID: types.UID(w.node)}}
 		w.events.Event(node, corev1.EventTypeWarning, reason, message)
 	}

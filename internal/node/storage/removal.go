@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/base/writable"
 	"github.com/wherry-project/wherry/internal/node/replicaworker"
@@ -90,7 +91,7 @@ func (r *reclaimer) reportRemoval(stored local.Stored, why local.Reason) {
 	if why == local.Expired || why == local.Purged || why == local.SnapshotDeleted {
 		kind = corev1.EventTypeNormal
 	}
-	r.log.Warn("removed the data of a volume", "data", storedName(stored), "bytes", stored.Size, "reason", string(why))
+	faults.Unlisted(r.log).Warn("removed the data of a volume", "data", storedName(stored), "bytes", stored.Size, "reason", string(why))
 	r.events.Event(v, kind, "VolumeDataRemoved", "node "+r.node+" "+Removal(stored, why))
 }
 

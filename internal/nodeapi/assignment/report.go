@@ -46,3 +46,6 @@ type Vitals struct {
 	SkewSince  time.Time
 	FullClaims []*wherryv1.ClaimUsage
 }
+
+// NodeFault is the Node condition that is true while noded has lasting faults. Its message lists them.
+const NodeFault = "NodeFault"

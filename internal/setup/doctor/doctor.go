@@ -25,6 +25,8 @@ type Machine struct {
 	// Holder returns the MAC address of another machine that has the target address, or "". It asks on
 	// the link of own.
 	Holder func(own, target netip.Addr) (string, error)
+	// Firewalls returns an error if a firewall would block pods. It may be nil.
+	Firewalls func() error
 }
 
 // Disk describes a file system. Sizes are in bytes.
@@ -56,6 +58,8 @@ type Plan struct {
 	// Volumes has the claims whose data the cluster expects in VolumeDir, by the handles of their volumes.
 	Volumes   map[string]string
 	VolumeDir string
+	// RunDir is where noded publishes its faults.
+	RunDir string
 }
 
 // Finding is one line about the machine, with its remedy.
@@ -81,6 +85,9 @@ type check struct {
 // Replicas is the check of what only replicated claims need.
 const Replicas = "replicas"
 
+// Noded is the check of the faults that the running noded has met.
+const Noded = "noded"
+
 func checks() []check {
 	return []check{
 		{"systemd", (*exam).systemd},
@@ -98,6 +105,7 @@ func checks() []check {
 		{"address", (*exam).address},
 		{"api-address", (*exam).apiAddress},
 		{"ranges", (*exam).ranges},
+		{Noded, (*exam).noded},
 	}
 }
 

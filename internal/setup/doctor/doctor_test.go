@@ -3,6 +3,7 @@ package doctor
 import (
 	"bytes"
 	"compress/gzip"
+	"errors"
 	"maps"
 	"net/netip"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/base/faults"
 )
 
 // files maps paths to their content. "->TARGET" is a symbolic link, and gone removes a file of the healthy machine.
@@ -106,6 +108,12 @@ func TestFindings(t *testing.T) {
 		want   string // the only finding, with … for any text
 	}{
 		{"a healthy machine", nil, nil, ""},
+		{"a lasting fault", files{faults.File: `[{"summary": "a", "detail": "b", "lasting": true}]`}, joined, "problem (noded): a: b…"},
+		{"a past fault", files{faults.File: `[{"summary": "a"}]`}, joined, "warning (noded)…: a"},
+		{"blocked pods", files{faults.File: `[{"summary": "a firewall blocks pods", "lasting": true}]`}, joined, "problem (firewall)…pods"},
+		{"a firewall before joining", nil, func(m *Machine, _ *Plan) {
+			m.Firewalls = func() error { return errors.New("run nft") }
+		}, "warning (firewall)…run nft"},
 		{"no systemd", files{"run/systemd/system/x": gone}, nil, "problem (systemd)…noded join"},
 		{"no unit", files{"lib/systemd/system/noded.service": gone}, nil, "problem (systemd)…noded.service"},
 		{"no podrun", files{"usr/bin/podrun": gone}, nil, "problem (programs)…lacks podrun"},

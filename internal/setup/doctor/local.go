@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"net"
 	"net/netip"
@@ -13,12 +14,16 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/link"
 )
 
 // Local returns the machine on which the program runs.
-func Local() (Machine, error) {
+func Local(ctx context.Context) (Machine, error) {
 	m := Machine{Root: "/", Now: time.Now(), Disk: statDisk, Holder: holder}
+	if os.Geteuid() == 0 { // others cannot read the rules
+		m.Firewalls = func() error { return network.CheckFirewalls(ctx) }
+	}
 	self, err := os.Executable()
 	if err != nil {
 		return m, fmt.Errorf("find the directory of the programs: %w", err)

@@ -55,6 +55,7 @@ func (e *exam) daemonPorts(program string, r Role) {
 }
 
 func (e *exam) firewall() {
+	e.podFirewall()
 	if !e.Member.Wanted {
 		return
 	}

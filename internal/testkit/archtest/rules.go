@@ -108,9 +108,10 @@ func Wherry() Rules {
 			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names cli/compose/project`,
 			`base/fstab`,
 			// Foundations.
-			`base/apierr base/backoff base/daemon base/dialerr base/level base/outbound base/seal base/telemetry base/version pki
+			`base/apierr base/backoff base/daemon base/dialerr base/faults base/level base/outbound base/seal base/telemetry
+			base/version pki
 			routecompiler/gateways/routes apiserver/descriptors apiserver/satoken backup/restserver backup/sandbox
-			netns network/link network/nft runtime/shim cli/compose/traefik`,
+			netns network/firewalld network/link network/nft runtime/shim cli/compose/traefik`,
 			// The model.
 			`base/configfile pki/join pki/revoked backup/restic
 			api api/documents api/budget
@@ -172,6 +173,7 @@ func Wherry() Rules {
 		Sole: map[string]string{
 			"github.com/google/nftables":            "network/nft",
 			"github.com/vishvananda/netlink":        "netns network/link",
+			"github.com/godbus/dbus":                "network/firewalld",
 			"github.com/miekg/dns":                  "dns ingress/certs ingress/zone",
 			"github.com/caddyserver/certmagic":      "ingress/certs",
 			"k8s.io/apiserver/plugin":               "apiserver/oidc",

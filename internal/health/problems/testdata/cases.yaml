@@ -30,6 +30,7 @@ node not ready:
 node with disk pressure: {n1: {status: {conditions: [&ready {type: Ready, status: "True"}, &full {type: DiskPressure, status: "True", message: 3 % free}]}}}
 node with memory pressure: {n1: {status: {conditions: [*ready, {type: MemoryPressure, status: "True", message: 50Mi free}]}}}
 node with too many processes: {n1: {status: {conditions: [*ready, {type: PIDPressure, status: "True", message: 9 free}]}}}
+node with a fault: {n1: {status: {conditions: [*ready, {type: NodeFault, status: "True", message: "a firewall blocks pods: run `nft`"}]}}}
 node with a read-only disk: {n1: {status: {conditions: [*ready, {type: DiskUnwritable, status: "True", message: read-only file system}, *full]}}}
 node without its volume directory: {n1: {status: {conditions: [*ready, {type: VolumeDirProblem, status: "True", reason: VolumeDirMissing}]}}}
 node with a full volume directory:

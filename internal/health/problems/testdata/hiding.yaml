@@ -5,7 +5,7 @@
   hidden: [any]
 - why: What a node last reported is outdated while it is down or gone.
   shown: [NodeLost, NodeNotReady, NoNodes, ClaimLost]
-  hidden: [ClockSkew, DiskPressure, DiskUnwritable, MemoryPressure, PIDPressure, VolumeDirFull, VolumeDirMissing, NodeLost]
+  hidden: [ClockSkew, DiskPressure, DiskUnwritable, MemoryPressure, NodeFault, PIDPressure, VolumeDirFull, VolumeDirMissing, NodeLost]
 - why: A claim is in one state at a time, and its backups need its data.
   shown: &claimDown [NodeLost, NoNodes, VolumeDirMissing, ClaimLost, ClaimPending, MissingClaim, RestoreFailed, TransferFailed,
     ClaimBlocked, ClaimSuspended, ClaimWaiting, ClaimAwaitsChoice, ClaimAwaitsNode, ClaimOfOtherVersion]
