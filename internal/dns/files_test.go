@@ -56,6 +56,7 @@ func TestForPodWithStubResolver(t *testing.T) {
 		node, want  string
 	}{
 		{"systemd-resolved", false, "127.0.0.53", "10.96.0.10"},
+		{"link-local", false, "fe80::1%eth0 169.254.1.1", "10.96.0.10"},
 		{"local and other resolvers", false, "127.0.0.1 ::1 192.0.2.53", "10.96.0.10 192.0.2.53"},
 		{"the node's own network", true, "127.0.0.53", "127.0.0.53"},
 	} {

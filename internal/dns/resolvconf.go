@@ -78,10 +78,10 @@ func ForPod(pod PodConfig, node ResolvConf) (ResolvConf, []string) {
 }
 
 // reachable returns a resolver of the node as the pod can reach it. A resolver on the node's loopback interface, such as
-// systemd-resolved's stub, is reached through the cluster's DNS server, which runs on the node and forwards to it.
+// systemd-resolved's stub, or with a link-local address is reached through the cluster's DNS server, which runs on the node.
 func (p PodConfig) reachable(server string) string {
 	a, err := netip.ParseAddr(server)
-	local := err == nil && (a.IsLoopback() || a.IsUnspecified())
+	local := err == nil && (!a.IsGlobalUnicast() || a.Zone() != "")
 	if !local || p.HostNetwork || len(p.Servers) == 0 {
 		return server
 	}
