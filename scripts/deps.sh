@@ -3,7 +3,7 @@
 # prints why each is needed. If none is missing, it does not use the network. The names
 # are those of Debian and Ubuntu. Without root it uses sudo, if that needs no password.
 #
-# usage: scripts/deps.sh build|cross|release|test|bench|browser|registry|vm|replicas|vagrant|conformance|pull|site …
+# usage: scripts/deps.sh build|cross|release|test|bench|browser|network|registry|vm|replicas|vagrant|conformance|pull|site …
 set -euo pipefail
 
 export PATH=$PATH:/usr/sbin:/sbin
@@ -103,6 +103,10 @@ browser() {
 	need /usr/share/fonts/opentype/inter fonts-inter "its font in the screenshots"
 }
 
+network() {
+	need dnsmasq dnsmasq-base "the resolver and DHCP server of the hosts"
+}
+
 registry() {
 	need docker-registry docker-registry "the registry that nodes pull from"
 }
@@ -160,9 +164,9 @@ fi
 
 for group in "$@"; do
 	case $group in
-	build | cross | release | test | bench | browser | registry | vm | replicas | vagrant | conformance | pull | site) "$group" ;;
+	build | cross | release | test | bench | browser | network | registry | vm | replicas | vagrant | conformance | pull | site) "$group" ;;
 	*)
-		echo "usage: $0 build|cross|release|test|bench|browser|registry|vm|replicas|vagrant|conformance|pull|site …" >&2
+		echo "usage: $0 build|cross|release|test|bench|browser|network|registry|vm|replicas|vagrant|conformance|pull|site …" >&2
 		exit 2
 		;;
 	esac

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Unpacks Debian's Docker engine and conda-forge's docker-compose for `make suite NAME=docker`. It installs and starts nothing.
 #
-# usage: scripts/docker.sh DIRECTORY
+# usage: scripts/docker.sh DIRECTORY [dockerd]    with dockerd, only the engine
 set -euo pipefail
 out=$(realpath -m "${1:?usage: scripts/docker.sh DIRECTORY}")
-[[ ! -e $out/usr/bin/docker-compose ]] || exit 0
+wanted=${2:-docker-compose}
+[[ ! -e $out/usr/bin/$wanted && ! -e $out/usr/sbin/$wanted ]] || exit 0
 
-if ! command -v micromamba >/dev/null; then
+if [[ $wanted == docker-compose ]] && ! command -v micromamba >/dev/null; then
 	echo "install micromamba first: it downloads docker-compose, of which Debian 12 has only version 1" >&2
 	exit 1
 fi
@@ -21,5 +22,6 @@ apt=(apt-get -qq -o Dir::State="$dir/state" -o Dir::State::status=/dev/null -o D
 for package in *.deb; do
 	dpkg -x "$package" "$out"
 done
+[[ $wanted == docker-compose ]] || exit 0
 micromamba create --quiet --yes --prefix "$dir/compose" --channel conda-forge docker-compose=5.5.1
 install "$dir/compose/bin/docker-compose" "$out/usr/bin/"

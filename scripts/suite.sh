@@ -34,7 +34,7 @@ snapshots  | RUN=                        | snapshots of PostgreSQL under load on
 compose    | RUN=^TestCompose            | Compose files: PostgreSQL over reboots and restores, killed commands, networks, nginx, Tailscale; the speed of up
 docker     | RECORD= RUN=                | the same scenarios under the engine of Docker and under Wherry: see docs/compose-differences.md
 status     | RUN=                        | alerts over a power cut and a change of leader; remedies for volumes; the web page in Chromium
-network    | LENGTH=300 PODS=1000        | endpoints that change under traffic; pods whose first packet is forbidden
+network    | LENGTH=300 PODS=1000 RUN=   | endpoints that change under traffic; forbidden first packets; VPNs, firewalls and resolvers, or only the row RUN
 acme       |                             | certificates from pebble, by HTTP-01 and by DNS-01 with Knot
 gateway    | RUN= CHANNEL= KEEP=         | the conformance tests of the Gateway API, into docs/; Gateways under faults and attacks
 dashboards |                             | Prometheus in a pod: the series of the usual dashboards have plausible values
@@ -207,7 +207,11 @@ suite_status() {
 }
 
 suite_network() {
-	$MAKE deps-test helpers
+	$MAKE deps-test deps-network helpers
+	scripts/docker.sh "$cache/docker" dockerd
+	scripts/surroundings.sh "$cache/surroundings"
+	WHERRY_DOCKER=$cache/docker WHERRY_DEBIAN=$cache/surroundings gotest 90m "^TestSurroundings\$/$RUN" ./e2e/surroundings
+	[[ -z $RUN ]] || return 0
 	WHERRY_CHURN_SECONDS=$LENGTH gotest 30m '^TestEndpointChurn$' ./e2e/shared
 	WHERRY_POLICY_STARTS=$PODS gotest 30m '^TestFirstPacket$' ./e2e/shared
 }

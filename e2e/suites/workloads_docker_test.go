@@ -20,10 +20,7 @@ func TestDockerAnswers(t *testing.T) {
 		Load:    env + "docker load",
 		Check:   parity.CheckDocker,
 		Boot: func(d *harness.Cluster) {
-			d.On("n1", "", hostguard.Command(map[string]string{
-				"kernel/keys/root_maxkeys":  "1000000",
-				"kernel/keys/root_maxbytes": "25000000",
-			})...)
+			d.On("n1", "", hostguard.Docker()...)
 			// containerd writes to /opt, which is the machine's. The host's /var/lib/docker is an overlay, and shows the
 			// machine's data. The daemon ends with its host.
 			d.Sh("n1", env+`mount -t tmpfs tmpfs /opt; echo {} >/run/dockerd.json

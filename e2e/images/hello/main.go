@@ -23,6 +23,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/reach"
 )
 
 const usage = `usage: hello COMMAND
@@ -39,6 +41,8 @@ const usage = `usage: hello COMMAND
   answer PORT              answer each byte, over TCP and UDP, with the host name and the
                            client's address; ignore SIGTERM
   knock ADDRESS:PORT       send the host name by UDP, and try briefly to connect
+  reachable NAME ADDRESS... answer the probes of reach
+  reach TIMEOUT            make the probes that standard input lists as JSON
   lookup NAME [TYPE]       print what NAME resolves to: A AAAA HOST CNAME SRV PTR TXT
   sleep [DURATION]         wait, for ever if no duration is given
   echo TEXT...             print TEXT
@@ -79,6 +83,10 @@ func run(ctx context.Context, args []string) int {
 		err = answer(arg(1, "8080"))
 	case "knock":
 		err = knock(arg(1, ""))
+	case "reachable":
+		err = reach.Serve(ctx, arg(1, ""), args[min(2, len(args)):])
+	case "reach":
+		err = probe(ctx, arg(1, "5s"))
 	case "lookup":
 		err = lookup(ctx, arg(1, ""), strings.ToUpper(arg(2, "HOST")))
 	case "sleep":

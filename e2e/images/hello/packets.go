@@ -1,10 +1,14 @@
 package main
 
 import (
+	"context"
+	"encoding/json"
 	"fmt"
 	"net"
 	"os"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/reach"
 )
 
 // answer runs until the process is killed.
@@ -55,4 +59,16 @@ func knock(address string) error {
 		return tcp.Close()
 	}
 	return nil
+}
+
+func probe(ctx context.Context, timeout string) error {
+	limit, err := time.ParseDuration(timeout)
+	if err != nil {
+		return err
+	}
+	var probes []reach.Probe
+	if err := json.NewDecoder(os.Stdin).Decode(&probes); err != nil {
+		return err
+	}
+	return reach.Run(ctx, probes, limit)
 }

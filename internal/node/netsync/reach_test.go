@@ -22,6 +22,7 @@ import (
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/reach"
 )
 
 // labService is a dual-stack Service with every kind of address. Service number i has the cluster IP 10.96.1.i, the pool
@@ -73,14 +74,6 @@ func (s labService) servers() (out []string) {
 	return out
 }
 
-// servedAt reports whether a node passes on the connections from a place.
-func (s labService) servedAt(node int, p place) bool {
-	return s.policy == "Cluster" || p.node == node || slices.Contains(s.on, node)
-}
-
-// The ports of servers that no Service leads to: a program on each node, and a host port.
-const programPort, hostPort = 81, 82
-
 // probes makes connections in parallel.
 type probes struct {
 	t     *testing.T
@@ -128,14 +121,6 @@ func inPool(a netip.Addr) bool {
 	return false
 }
 
-// onlyIf returns the servers, or nil.
-func onlyIf(reachable bool, servers ...string) []string {
-	if reachable {
-		return servers
-	}
-	return nil
-}
-
 func labSettings(t *testing.T, clients string) api.Object {
 	return object[corev1.ConfigMap](t, `{metadata: {namespace: kube-system, name: wherry}, data: {pod-network-clients: %q,
 		load-balancer-addresses: "10.0.0.100-10.0.0.120,fd00::100-fd00::120", external-ips: "10.7.0.0/24,fd00:7::/64"}}`, clients)
@@ -162,7 +147,7 @@ func TestEveryAddressFromEveryPlace(t *testing.T) {
 				for i, s := range services {
 					ps.service(p, s, i+1)
 				}
-				ps.pods(p)
+				ps.at(p).Pods(labNodes())
 			}
 			ps.Wait()
 			l.forge(encap)
@@ -182,59 +167,59 @@ func (l *lab) start(services []labService) {
 	}
 	for i, n := range l.nodes {
 		l.serve(n.pod, ":80", fmt.Sprint("pod", i+1))
-		l.serve(n.ns, fmt.Sprint(":", programPort), "program")
+		l.serve(n.ns, fmt.Sprint(":", reach.ProgramPort), "program")
 		for _, a := range bothFamilies("10.0.0.%d", i+1) {
 			l.serve(n.ns, netip.AddrPortFrom(a, 80).String(), fmt.Sprint("host", i+1))
 		}
 		own := bothFamilies("10.244.%d.1", i+1)
 		n.syncer.PodChanged(object[corev1.Pod](l.t, `{metadata: {namespace: demo, name: pod, uid: pod}, spec: {containers: [{name: c,
 			ports: [{hostPort: %d, containerPort: 80, protocol: TCP}, {hostPort: %[1]d, containerPort: 80, protocol: UDP}]}]},
-			status: {podIP: %q, podIPs: [{ip: %[2]q}, {ip: %q}]}}`, hostPort, own[0], own[1]))
+			status: {podIP: %q, podIPs: [{ip: %[2]q}, {ip: %q}]}}`, reach.HostPort, own[0], own[1]))
 	}
 	l.put(objects...)
 	l.awaitHolders(2 * len(services))
 }
 
-var loopback = []netip.Addr{netip.MustParseAddr("127.0.0.1")}
+// at returns a place for the table of package reach.
+func (ps *probes) at(p place) reach.Place {
+	expect := func(addresses []netip.Addr, port int, servers ...string) { ps.expect(p, addresses, port, servers...) }
+	return reach.Place{Node: p.node, Host: p.host, Expect: expect}
+}
+
+func labNodes() (nodes []reach.Node) {
+	for i := 1; i <= 3; i++ {
+		nodes = append(nodes, reach.Node{Addresses: bothFamilies("10.0.0.%d", i), Pod: bothFamilies("10.244.%d.1", i)})
+	}
+	return nodes
+}
 
 // service tries every address of service number i.
 func (ps *probes) service(p place, s labService, i int) {
-	port, nodePort, servers := 1000+i, 30000+i, s.servers()
-	ps.expect(p, bothFamilies("10.96.1.%d", i), port, onlyIf(p.node > 0, servers...)...)
-	for range 4 { // the holder spreads connections over the nodes
-		ps.expect(p, bothFamilies("10.0.0.%d", 100+i), port, servers...)
+	port, servers := 1000+i, s.servers()
+	service := reach.Service{
+		ClusterIPs: bothFamilies("10.96.1.%d", i),
+		Pool:       bothFamilies("10.0.0.%d", 100+i),
+		Port:       port,
+		NodePort:   30000 + i,
+		Local:      s.policy == "Local",
+		On:         s.on,
+		Servers:    servers,
 	}
-	for node := 1; node <= 3; node++ {
-		ps.expect(p, bothFamilies("10.0.0.%d", node), nodePort, onlyIf(s.servedAt(node, p), servers...)...)
-	}
-	ps.expect(p, loopback, nodePort, onlyIf(p.host, servers...)...)
-	ps.expect(p, bothFamilies("10.0.0.1"), port, onlyIf(s.servedAt(1, p), servers...)...)
+	ps.at(p).Service(labNodes(), service)
+	atFirst := service.ServedAt(1, ps.at(p))
+	ps.expect(p, bothFamilies("10.0.0.1"), port, reach.OnlyIf(atFirst, servers...)...)
 	// An external IP does not divert noded's own connections. The client's route leads to node 1.
-	ps.expect(p, bothFamilies("10.7.0.%d", i), port, onlyIf(!p.daemon && (p.node > 0 || s.servedAt(1, p)), servers...)...)
-}
-
-// pods tries the pods' own addresses and their host ports.
-func (ps *probes) pods(p place) {
-	for node := 1; node <= 3; node++ {
-		name := fmt.Sprint("pod", node)
-		ps.expect(p, bothFamilies("10.244.%d.1", node), 80, onlyIf(p.node > 0, name)...)
-		ps.expect(p, bothFamilies("10.0.0.%d", node), hostPort, name)
-	}
-	ps.expect(p, loopback, hostPort, onlyIf(p.host, fmt.Sprint("pod", p.node))...)
+	ps.expect(p, bothFamilies("10.7.0.%d", i), port, reach.OnlyIf(!p.daemon && (p.node > 0 || atFirst), servers...)...)
 }
 
 // unserved tries addresses and ports that no Service serves, at the first and the last service.
 func (ps *probes) unserved(p place, last int) {
 	for _, i := range []int{1, last} {
 		served := slices.Concat(bothFamilies("10.96.1.%d", i), bothFamilies("10.0.0.%d", 100+i), bothFamilies("10.7.0.%d", i))
-		for _, port := range []int{programPort, hostPort, 1002, 30000 + i} {
-			ps.expect(p, served, port)
-		}
+		ps.at(p).Unserved(served, 1002, 30000+i)
 		ps.expect(p, slices.Concat(bothFamilies("10.8.0.%d", i), bothFamilies("10.96.1.99"), bothFamilies("10.0.0.120")), 1000+i)
 	}
-	for _, port := range []int{programPort, hostPort} {
-		ps.expect(p, bothFamilies("10.96.0.10")[:1], port) // the address of the cluster's DNS
-	}
+	ps.at(p).Unserved(bothFamilies("10.96.0.10")[:1]) // the address of the cluster's DNS
 	ps.expect(p, bothFamilies("10.0.0.1"), 30099)
 }
 
@@ -271,7 +256,7 @@ func (l *lab) sourceRanges(ps *probes, s labService) {
 		service := s.objects(l.t, 1)[0]
 		service.SetAnnotations(map[string]string{corev1.AnnotationLoadBalancerSourceRangesKey: ranges})
 		l.put(service)
-		ps.expect(l.places()[0], bothFamilies("10.0.0.101"), 1001, onlyIf(open, s.servers()...)...)
+		ps.expect(l.places()[0], bothFamilies("10.0.0.101"), 1001, reach.OnlyIf(open, s.servers()...)...)
 		ps.Wait()
 	}
 }
@@ -293,7 +278,7 @@ func (l *lab) falseAddresses(ps *probes, s labService) {
 		if p.node > 0 {
 			ps.expect(p, bothFamilies("10.96.1.%d", 50), 1050, "client")
 			ps.expect(p, bothFamilies("10.0.0.2"), 30001, s.servers()...)
-			ps.pods(p)
+			ps.at(p).Pods(labNodes())
 		}
 	}
 	ps.Wait()
@@ -348,8 +333,8 @@ func (l *lab) forge(encap network.Encapsulation) {
 		l.wantValid(atPod)
 	}
 	client, node := bothFamilies("10.0.0.9")[0], bothFamilies("10.0.0.1")[0]
-	l.sendRaw(udpPacket(client, loopback[0], 91, []byte("to 127.0.0.1"))) // CVE-2020-8558
-	l.sendRaw(udpPacket(loopback[0].Next(), node, 91, []byte("from 127.0.0.2")))
+	l.sendRaw(udpPacket(client, reach.Loopback()[0], 91, []byte("to 127.0.0.1"))) // CVE-2020-8558
+	l.sendRaw(udpPacket(reach.Loopback()[0].Next(), node, 91, []byte("from 127.0.0.2")))
 	l.sendRaw(udpPacket(client, node, 91, []byte("valid")))
 	l.wantValid(atNode)
 }

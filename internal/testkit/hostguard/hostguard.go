@@ -26,3 +26,8 @@ func Command(sysctls map[string]string) []string {
 	}
 	return command
 }
+
+// Docker is Command for Docker's engine.
+func Docker() []string {
+	return Command(map[string]string{"kernel/keys/root_maxkeys": "1000000", "kernel/keys/root_maxbytes": "25000000"})
+}
