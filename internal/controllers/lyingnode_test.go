@@ -69,3 +69,17 @@ func TestLyingNode(t *testing.T) {
 		}
 	})
 }
+
+func TestLyingNodeLosesNoSnapshot(t *testing.T) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
+		w.take("first", "")
+		liar := w.register("liar")
+		node := func(name string) *corev1.Node { return must(get[*corev1.Node](w.cluster, "nodes", "", name)) }
+		pass(time.Second)
+		for _, lie := range lyingnode.All() {
+			must(liar.UpdateStatus(t.Context(), lie.Node(node("liar"), node("n1"))))
+			pass(time.Second)
+			w.wantReady("first")
+		}
+	})
+}

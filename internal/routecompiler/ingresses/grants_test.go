@@ -124,3 +124,13 @@ func TestSilenceIsNotCalledIgnored(t *testing.T) {
 	c.apply(strings.Replace(plainApp, "parentRefs", `annotations: {wherry.dev/silence: "true"}, parentRefs`, 1))
 	c.expectGateways(expectation{hosts: "edge:80:/x />a/web"})
 }
+
+func TestPortsOfAGuestAreLimited(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.apply(edge("{name: l, port: 80, protocol: HTTP}", allSets))
+	for i := range 17 {
+		c.apply(strings.Replace(setOf("b", fmt.Sprint("protocol: TCP, port: ", 1000+i))[0], "/set", fmt.Sprint("/set", i), 1))
+	}
+	c.apply(setOf("a", "protocol: HTTP, port: 81")...)
+	c.expectGateways(expectation{hosts: "edge:81:/ />a/web", problems: []string{"ListenerSet b/set16: TooManyListeners!"}})
+}

@@ -77,7 +77,7 @@ func (l Lie) Node(liar, victim *corev1.Node) *corev1.Node {
 			return a.Type != corev1.NodeInternalIP
 		})
 		n.Annotations[assignment.MACAddresses] = victim.Annotations[assignment.MACAddresses]
-		n.Annotations[claims.ReplicaSupport] = victim.Annotations[claims.ReplicaSupport]
+		n.Annotations[claims.ReplicaSupport] = claims.ReplicasSupported
 	}
 	return n
 }
@@ -94,7 +94,10 @@ func (l Lie) Pod(own *corev1.Pod) *corev1.Pod {
 	}
 	running := corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: l.time}}
 	ended := corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: -1, Message: l.text, FinishedAt: l.time}}
-	s.ContainerStatuses = []corev1.ContainerStatus{{Name: "invented", State: running}, {Name: p.Spec.Containers[0].Name, ImageID: l.text}}
+	s.ContainerStatuses = []corev1.ContainerStatus{{Name: "invented", State: running}}
+	for _, c := range p.Spec.Containers {
+		s.ContainerStatuses = append(s.ContainerStatuses, corev1.ContainerStatus{Name: c.Name, ImageID: l.text})
+	}
 	s.InitContainerStatuses = nil
 	if l.number > 0 {
 		s.ContainerStatuses[0].RestartCount = math.MaxInt32

@@ -8,6 +8,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/testkit/lyingnode"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/secondaries"
 )
 
 func TestLyingNodeWithATaintGetsNoData(t *testing.T) {
@@ -17,6 +18,9 @@ func TestLyingNodeWithATaintGetsNoData(t *testing.T) {
 	liar.Spec.Taints = []corev1.Taint{{Key: "untrusted", Effect: corev1.TaintEffectNoSchedule}}
 	for _, lie := range lyingnode.All() {
 		for _, pods := range [][]*corev1.Pod{nil, {{}}} {
+			if got, _ := (secondaries.Request{Pods: pods}).Choose([]*corev1.Node{lie.Node(liar, honest)}, nil); got != "" {
+				t.Errorf("%s, with %d pods: the liar gets a second copy", lie.Name, len(pods))
+			}
 			got, err := Demand{Bytes: 1, Pods: pods}.Choose([]*corev1.Node{lie.Node(liar, honest), honest}, nil)
 			if got != "n1" || err != nil {
 				t.Errorf("%s, with %d pods: the data go to %q (%v), want n1", lie.Name, len(pods), got, err)
