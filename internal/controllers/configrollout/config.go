@@ -19,10 +19,9 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// sources returns the ConfigMaps and Secrets of a template, sorted. A source that is both
+// distinct sorts a list, and removes its repetitions. A source that is both
 // optional and required is required.
-func sources(s *corev1.PodSpec) []podspec.ConfigSource {
-	out := podspec.ConfigSources(s)
+func distinct(out []podspec.ConfigSource) []podspec.ConfigSource {
 	slices.SortFunc(out, func(a, b podspec.ConfigSource) int {
 		required := 0
 		if a.Optional != b.Optional {

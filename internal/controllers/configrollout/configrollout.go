@@ -1,11 +1,10 @@
 // Package configrollout restarts the pods of workloads when a ConfigMap or Secret that their template
-// names has changed. It acts only on workloads with the annotation wherry.dev/rollout-on-config.
+// names has changed. It acts only on workloads with the annotation wherry.dev/rollout-on-config, or with Reloader's.
 package configrollout
 
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -61,18 +60,13 @@ func New(w reconcile.Writer, events reconcile.Recorder, settle time.Duration) []
 	return out
 }
 
-// users returns the workloads with the annotation whose templates name a changed object.
+// users returns the workloads that a changed object may restart.
 func (c *controller) users(e store.Event, s *store.Snapshot) []reconcile.Key {
 	var keys []reconcile.Key
 	changed := e.Key()
 	for r := range s.Scan(c.resource, changed.Namespace, api.Key{}) {
 		o, err := store.Decode[api.Object](s, r)
-		if err != nil || !podspec.Enabled(o, podspec.RolloutOnConfig) {
-			continue
-		}
-		if slices.ContainsFunc(podspec.ConfigSources(&c.template(o).Spec), func(r podspec.ConfigSource) bool {
-			return r.Resource == changed.Resource && r.Name == changed.Name
-		}) {
+		if err == nil && selectionOf(o, c.template(o)).mayInclude(changed) {
 			keys = append(keys, reconcile.KeyOf(r))
 		}
 	}
@@ -86,10 +80,11 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	} else if err != nil {
 		return 0, err
 	}
-	if !podspec.Enabled(o, podspec.RolloutOnConfig) || o.GetDeletionTimestamp() != nil {
+	selected := selectionOf(o, c.template(o))
+	if !selected.enabled() || o.GetDeletionTimestamp() != nil {
 		return 0, nil
 	}
-	now, err := configOf(s, key.Namespace, sources(&c.template(o).Spec))
+	now, err := configOf(s, key.Namespace, selected.sources(s))
 	if err != nil || now.missing {
 		return 0, err // pods that wait for the object read it when they start
 	}

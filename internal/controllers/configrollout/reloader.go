@@ -1,0 +1,132 @@
+package configrollout
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+const (
+	// reloader ends the prefixes of the annotations of Stakater's Reloader.
+	reloader = "reloader.stakater.com/"
+	// maxPatterns limits the bytes of a list whose items count as regular expressions. They are compiled at each change.
+	maxPatterns = 1024
+)
+
+// selection says which ConfigMaps and Secrets restart a workload.
+type selection struct {
+	namespace string
+	pod       *corev1.PodSpec
+	// all means all that the template names. Otherwise, annotations has Reloader's annotations, or is nil.
+	all         bool
+	annotations map[string]string
+}
+
+// selectionOf reads Wherry's annotation or, without it, Reloader's: those of the workload, or else those of its template.
+func selectionOf(workload api.Object, t *corev1.PodTemplateSpec) selection {
+	sel := selection{namespace: workload.GetNamespace(), pod: &t.Spec, all: podspec.Enabled(workload, podspec.RolloutOnConfig)}
+	if _, decided := workload.GetAnnotations()[podspec.RolloutOnConfig]; decided {
+		return sel
+	}
+	for _, annotations := range []map[string]string{t.Annotations, workload.GetAnnotations()} {
+		for key, value := range annotations {
+			if !strings.Contains(key, reloader) {
+				continue
+			}
+			if sel.annotations == nil {
+				sel.annotations = map[string]string{}
+			}
+			sel.annotations[key] = value
+		}
+	}
+	return sel
+}
+
+func (sel selection) enabled() bool { return sel.all || sel.annotations != nil }
+
+// ofKind returns an annotation such as secret.reloader.stakater.com/auto.
+func (sel selection) ofKind(resource, name string) string {
+	return sel.annotations[strings.TrimSuffix(resource, "s")+"."+reloader+name]
+}
+
+// mayInclude reports whether the change of an object may change the result of sources, or their contents.
+func (sel selection) mayInclude(changed api.Key) bool {
+	if !sel.enabled() {
+		return false
+	}
+	isChanged := func(r podspec.ConfigSource) bool { return r.Resource == changed.Resource && r.Name == changed.Name }
+	return slices.ContainsFunc(podspec.ConfigSources(sel.pod), isChanged) || matcher(sel.ofKind(changed.Resource, "reload"))(changed.Name)
+}
+
+// sources returns the selected objects, sorted.
+func (sel selection) sources(s *store.Snapshot) []podspec.ConfigSource {
+	if sel.all {
+		return distinct(podspec.ConfigSources(sel.pod))
+	}
+	return distinct(append(sel.forReloader(s, "configmaps"), sel.forReloader(s, "secrets")...))
+}
+
+func (sel selection) forReloader(s *store.Snapshot, resource string) (out []podspec.ConfigSource) {
+	lookup := func(name string) api.Object {
+		return s.Lookup(api.Key{Resource: resource, Namespace: sel.namespace, Name: name})
+	}
+	auto := isTrue(sel.annotations[reloader+"auto"]) || isTrue(sel.ofKind(resource, "auto"))
+	search := isTrue(sel.annotations[reloader+"search"])
+	list := sel.ofKind(resource, "reload")
+	isListed := matcher(list)
+	for _, r := range podspec.ConfigSources(sel.pod) {
+		if r.Resource != resource {
+			continue
+		}
+		// A missing object counts, so that replacing it is a change of the contents.
+		obj := lookup(r.Name)
+		found := search && (obj == nil || isTrue(obj.GetAnnotations()[reloader+"match"]))
+		if auto || found || isListed(r.Name) {
+			out = append(out, r)
+		}
+	}
+	if list != "" { // the template need not name these
+		for r := range s.Scan(resource, sel.namespace, api.Key{}) {
+			if isListed(r.Name) {
+				out = append(out, podspec.ConfigSource{Resource: resource, Name: r.Name, Optional: true})
+			}
+		}
+	}
+	isExcluded := matcher(sel.annotations[resource+".exclude."+reloader+"reload"])
+	return slices.DeleteFunc(out, func(r podspec.ConfigSource) bool {
+		obj := lookup(r.Name)
+		return isExcluded(r.Name) || obj != nil && isTrue(obj.GetAnnotations()[reloader+"ignore"])
+	})
+}
+
+// matcher returns the test for a list of names and regular expressions, separated by commas. Counted repetitions are not
+// supported, since a short text can make them large.
+func matcher(list string) func(name string) bool {
+	names := map[string]bool{}
+	var patterns []*regexp.Regexp
+	for item := range strings.SplitSeq(list, ",") {
+		item = strings.TrimSpace(item)
+		names[item] = true
+		if len(list) > maxPatterns || strings.Contains(item, "{") || !strings.ContainsAny(item, `*+?[(|\`) {
+			continue
+		}
+		if re, err := regexp.Compile("^(?:" + item + ")$"); err == nil { // an invalid expression names no object
+			patterns = append(patterns, re)
+		}
+	}
+	return func(name string) bool {
+		return names[name] || slices.ContainsFunc(patterns, func(re *regexp.Regexp) bool { return re.MatchString(name) })
+	}
+}
+
+func isTrue(value string) bool {
+	on, err := strconv.ParseBool(value)
+	return err == nil && on
+}
