@@ -53,7 +53,7 @@ func TestStoredRefusedField(t *testing.T) {
 	c := local(t)
 	const plain = `{metadata: {name: a}, spec: {containers: [{name: c, image: i}]}}`
 	pod := c.must(c.create("pods", "demo", plain)).DeepCopyObject().(*corev1.Pod)
-	pod.Annotations, pod.ResourceVersion = map[string]string{"kubernetes.io/egress-bandwidth": "1M"}, ""
+	pod.Annotations, pod.ResourceVersion = map[string]string{"seccomp.security.alpha.kubernetes.io/pod": "localhost/a"}, ""
 	k, _ := c.codec.Kinds().ByKey("pods")
 	r, err := k.Record(pod)
 	if err == nil {
@@ -64,14 +64,15 @@ func TestStoredRefusedField(t *testing.T) {
 	}
 	pod.Labels = map[string]string{"a": "b"}
 	c.must(c.update("pods", pod.DeepCopy(), ""))
-	pod.Annotations["kubernetes.io/ingress-bandwidth"] = "1M"
+	pod.Annotations["container.seccomp.security.alpha.kubernetes.io/c"] = "localhost/a"
 	_, err = c.update("pods", pod, "")
-	refusesField(t, err, "metadata.annotations[kubernetes.io/ingress-bandwidth]")
+	refusesField(t, err, "metadata.annotations[container.seccomp.security.alpha.kubernetes.io/c]")
 }
 
 func TestFieldsWithoutEffect(t *testing.T) {
 	c := local(t)
-	const pod = `{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": {
+	const pod = `{"apiVersion": "v1", "kind": "Pod",
+		"metadata": {"name": "a", "annotations": {"kubernetes.io/egress-bandwidth": "1M"}}, "spec": {
 		"securityContext": {"seLinuxOptions": {"level": "s0"}},
 		"volumes": [{"name": "v", "emptyDir": {}}],
 		"containers": [{"name": "c", "image": "i", "lifecycle": {"stopSignal": "SIGINT"},
@@ -82,7 +83,7 @@ func TestFieldsWithoutEffect(t *testing.T) {
 		return c.must(v, err).(*corev1.Pod), strings.Join(v.Warnings, "\n")
 	}
 	first, warnings := apply()
-	for _, path := range []string{"spec.securityContext.seLinuxOptions",
+	for _, path := range []string{"spec.securityContext.seLinuxOptions", "metadata.annotations[kubernetes.io/egress-bandwidth]",
 		"spec.containers[0].lifecycle.stopSignal", "spec.containers[0].volumeMounts[0].bindMountOptions"} {
 		if !strings.Contains(warnings, path+": ") {
 			t.Errorf("no warning about %s: %s", path, warnings)

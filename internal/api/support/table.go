@@ -35,8 +35,6 @@ const (
 var table = []row{
 	{Refused, pods, seccompKey + "=localhost/* " + seccompKeys + "=localhost/*",
 		"the profile would not be applied; remove the annotation, and set securityContext.seccompProfile"},
-	{Refused, pods, "metadata[kubernetes.io/ingress-bandwidth] metadata[kubernetes.io/egress-bandwidth]",
-		"Wherry does not limit the bandwidth of pods; remove it"},
 	{Refused, "EphemeralContainerCommon", "restartPolicyRules", "cannot be set for an Ephemeral Container"},
 	{Works, "EmptyDirVolumeSource", "medium=Memory medium=HugePages medium=HugePages-*", ""},
 	{Refused, "EmptyDirVolumeSource", "medium", "unknown medium; remove it, or use Memory or HugePages"},
@@ -79,12 +77,12 @@ var table = []row{
 		"volumes are not recycled: a released volume fails and keeps its data; use Retain or Delete"},
 	{Warns, "PodStatus", "resize", "Wherry neither sets nor reads it"},
 	{Warns, pods, "metadata[scheduler.alpha.kubernetes.io/tolerations]", "has no effect; use spec.tolerations"},
+	{Warns, pods, "metadata[kubernetes.io/ingress-bandwidth] metadata[kubernetes.io/egress-bandwidth]",
+		"has no effect: Wherry does not limit the bandwidth of pods"},
 	{Warns, pods, "metadata[k8s.v1.cni.cncf.io/networks]", "has no effect: Wherry runs no CNI plug-ins, and a pod has one network"},
 	{Warns, "Service", "metadata[service.alpha.kubernetes.io/tolerate-unready-endpoints]",
 		"has no effect; use spec.publishNotReadyAddresses"},
-	{Warns, "Service",
-		"metadata[metallb.io/address-pool] metadata[metallb.universe.tf/address-pool] metadata[kube-vip.io/loadbalancerIPs] " +
-			"metadata[lbipam.cilium.io/ips] metadata[io.cilium/lb-ipam-ips]",
+	{Warns, "Service", "metadata[metallb.io/address-pool] metadata[metallb.universe.tf/address-pool]",
 		"Wherry's own load balancer ignores it; choose an address with spec.loadBalancerIP"},
 	{Deprecated, pods, appArmorKey, "Has the effect of the container's `appArmorProfile`."},
 	{Deprecated, pods, seccompKey + " " + seccompKeys, "No effect. The default filter applies unless `seccompProfile` names another."},
@@ -96,8 +94,7 @@ var table = []row{
 	// Annotations.
 	{Works, pods, "metadata[kubectl.kubernetes.io/default-container] metadata[controller.kubernetes.io/pod-deletion-cost] " +
 		"metadata[batch.kubernetes.io/job-completion-index] metadata[kubernetes.io/config.mirror] metadata[wherry.dev/start-after]", ""},
-	{Works, "Service", "metadata[service.beta.kubernetes.io/load-balancer-source-ranges] metadata[metallb.io/loadBalancerIPs] " +
-		"metadata[metallb.universe.tf/loadBalancerIPs]", ""},
+	{Works, "Service", "metadata[service.beta.kubernetes.io/load-balancer-source-ranges] " + annotations(AddressAnnotations...), ""},
 	{Works, pods, "metadata[wherry.dev/container-options]",
 		"[Devices, ulimits and the stop signal](annotations.md#devices-ulimits-and-the-stop-signal), under Pod Security."},
 	{Works, "Service", "metadata[wherry.dev/dns-aliases]", "[Further names](network.md#aliases) within the namespace."},

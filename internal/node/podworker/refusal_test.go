@@ -12,8 +12,8 @@ func TestUnsupportedFields(t *testing.T) {
 		want   string
 		change func(*corev1.Pod)
 	}{
-		{"bandwidth annotation", "Failed(UnsupportedField)", func(p *corev1.Pod) {
-			p.Annotations = map[string]string{"kubernetes.io/egress-bandwidth": "1M"}
+		{"seccomp annotation", "Failed(UnsupportedField)", func(p *corev1.Pod) {
+			p.Annotations = map[string]string{"seccomp.security.alpha.kubernetes.io/pod": "localhost/a"}
 		}},
 		{"Windows", "Failed(PodOSNotSupported)", func(p *corev1.Pod) { p.Spec.OS = &corev1.PodOS{Name: corev1.Windows} }},
 	} {

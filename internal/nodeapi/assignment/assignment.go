@@ -73,13 +73,12 @@ var table = newIndex(
 		"metadata.name", "metadata.uid", "spec.podCIDR", "spec.podCIDRs", "status.addresses",
 		"metadata.annotations[" + MACAddresses + "]", "metadata.annotations[" + claims.ReplicaKey + "]",
 	}},
-	Kind{Resource: "services", New: empty[corev1.Service], Fields: []string{
+	Kind{Resource: "services", New: empty[corev1.Service], Fields: withAddressFields(
 		"metadata.name", "metadata.namespace", "metadata.uid", "metadata.creationTimestamp",
 		"metadata.labels", "spec", "status.loadBalancer",
-		"metadata.annotations[" + corev1.AnnotationLoadBalancerSourceRangesKey + "]",
-		"metadata.annotations[" + metalLBAddresses + "]", "metadata.annotations[" + oldMetalLBAddresses + "]",
-		"metadata.annotations[" + podspec.DNSAliases + "]", "metadata.annotations[" + projects.NamesAnnotation + "]",
-	}},
+		"metadata.annotations["+corev1.AnnotationLoadBalancerSourceRangesKey+"]",
+		"metadata.annotations["+podspec.DNSAliases+"]", "metadata.annotations["+projects.NamesAnnotation+"]",
+	)},
 	Kind{Resource: "endpointslices.discovery.k8s.io", New: empty[discoveryv1.EndpointSlice], Fields: []string{
 		"metadata.name", "metadata.namespace", "metadata.labels", "addressType", "ports",
 		"endpoints.addresses", "endpoints.conditions", "endpoints.hostname", "endpoints.nodeName", "endpoints.hints",

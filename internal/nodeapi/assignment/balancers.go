@@ -1,22 +1,24 @@
 package assignment
 
 import (
-	"strings"
-
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/support"
 )
 
-// MetalLB's annotations, which charts use and which can name an address of each family.
-const (
-	metalLBAddresses    = "metallb.io/loadBalancerIPs"
-	oldMetalLBAddresses = "metallb.universe.tf/loadBalancerIPs"
-)
+// withAddressFields returns the paths of some fields, and those of the annotations that RequestedAddresses reads.
+func withAddressFields(paths ...string) []string {
+	for _, key := range support.AddressAnnotations {
+		paths = append(paths, "metadata.annotations["+key+"]")
+	}
+	return paths
+}
 
 // RequestedAddresses returns the addresses that a Service requests for its load balancer, as the user wrote them, and the
 // annotation or field that has them.
 func RequestedAddresses(s *corev1.Service) (field string, texts []string) {
-	for _, key := range []string{metalLBAddresses, oldMetalLBAddresses} {
-		if texts := strings.Fields(strings.ReplaceAll(s.Annotations[key], ",", " ")); len(texts) > 0 {
+	for _, key := range support.AddressAnnotations {
+		if texts := support.SplitAddresses(s.Annotations[key]); len(texts) > 0 {
 			return "annotation " + key, texts
 		}
 	}
