@@ -115,19 +115,20 @@ func (s *serverPlugins) families(r *admission.Request) error {
 	return nil
 }
 
-// warnIngress warns about the parts of an Ingress or a route, and the annotations of a Service, that will not be served.
+// warnIngress warns about the parts of an Ingress, its class or a route, and the annotations of a Service, that will not be served.
 func warnIngress(r *admission.Request) error {
 	if route, ok := r.Object.(*api.Dynamic); ok && r.Subresource == "" && route.DeletionTimestamp == nil {
 		r.Warnings = append(r.Warnings, ingresses.RouteAdvice(r.Kind.KeyResource(), route, r.Snapshot.Lookup)...)
 	}
 	ing, isIngress := r.Object.(*networkingv1.Ingress)
 	svc, isService := r.Object.(*corev1.Service)
-	relevant := isIngress || isService
+	class, isClass := r.Object.(*networkingv1.IngressClass)
+	relevant := isIngress || isService || isClass
 	if !relevant || r.Subresource != "" || r.Object.GetDeletionTimestamp() != nil {
 		return nil
 	}
 	enabled := settings.Read(r.Snapshot).Ingress.Enabled
-	if isService && !enabled {
+	if !isIngress && !enabled {
 		return nil
 	}
 	classes, err := store.List[*networkingv1.IngressClass](r.Snapshot, "ingressclasses.networking.k8s.io", "")
@@ -136,6 +137,8 @@ func warnIngress(r *admission.Request) error {
 	}
 	var warnings []string
 	switch {
+	case isClass:
+		warnings = ingresses.ClassAdvice(class, classes)
 	case isService:
 		warnings = ingresses.ServiceAdvice(svc, classes)
 	case enabled && ingresses.Ours(ing, classes):

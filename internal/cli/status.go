@@ -152,6 +152,9 @@ func printSummary(w io.Writer, status *wherryv1.GetStatusResponse) {
 		addCount("Pods     %d of %d ready", status.GetPods())
 	}
 	addCount("Claims   %d of %d bound", status.GetClaims())
+	if i := slices.IndexFunc(status.GetNotes(), report.IsIgnored); i >= 0 {
+		rows = append(rows, "Ignored  "+status.GetNotes()[i].GetCause()+": see `wherry status -o wide`")
+	}
 	if found := imagereport.Summary(status.GetImageUpdates()); found != "" {
 		rows = append(rows, "Images   "+found+": see `wherry image outdated -A`")
 	}

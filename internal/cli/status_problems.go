@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -81,6 +82,9 @@ func (p problemPrinter) printAll(ctx context.Context, status *wherryv1.GetStatus
 
 // printNotes prints the first notes or, if wide is set, all.
 func (p problemPrinter) printNotes(ctx context.Context, notes []*wherryv1.Problem, wide bool) {
+	if !wide { // the summary has a line for it
+		notes = slices.DeleteFunc(slices.Clone(notes), report.IsIgnored)
+	}
 	for i, note := range notes {
 		if i == detailedNotes && !wide {
 			fmt.Fprintf(p.out, "`wherry status -o wide` shows all %d notes.\n", len(notes))

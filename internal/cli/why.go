@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 func whyCommand(s *session) *cobra.Command {
@@ -108,7 +109,7 @@ func showChains(ctx context.Context, p problemPrinter, subject string, resp *whe
 	case resp.GetUnexamined():
 		fmt.Fprintf(p.out, "%s was not examined: there is no rule for its kind. "+
 			"`wherry describe` shows its status and its Events.\n", subject)
-	case len(chains) == 0:
+	case len(chains) == 0 || slices.ContainsFunc(chains[0].GetSteps(), report.IsIgnored): // the Warnings come last
 		fmt.Fprintln(p.out, subject, "has no problem.")
 	}
 	var err error

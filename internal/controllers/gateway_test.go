@@ -11,6 +11,7 @@ import (
 
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -21,6 +22,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/customresource"
 	"github.com/wherry-project/wherry/internal/cli/definitions"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
+	"github.com/wherry-project/wherry/internal/routecompiler/view"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -229,6 +231,7 @@ func TestGateways(t *testing.T) {
 		is(t, "its alias", alias(), "external   "+target())
 
 		c.ingress("shop", "wherry")
+		pass(3 * time.Second)
 		is(t, "the Ingress's own address", c.addressesOf("shop"), "192.0.2.243")
 		set["ingress-gateway"] = "default/internal"
 		c.configure(set)
@@ -337,5 +340,27 @@ func TestGatewaysThatAreNoLongerServed(t *testing.T) {
 		expect("with the class again", served)
 		c.delete(gateways.Gateways, "default", "edge")
 		expect("without the Gateway", "ListenerSet Unknown")
+	})
+}
+
+func TestClassWithItsOwnAddress(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		c.nodeWith("n1", "192.0.2.11", "v1")
+		c.configure(map[string]string{"load-balancer-addresses": "192.0.2.240-192.0.2.249"})
+		c.make(&networkingv1.IngressClass{}, `{metadata: {name: inside, annotations: {lbipam.cilium.io/ips: 192.0.2.245}},
+			spec: {controller: wherry.dev/ingress}}`)
+		c.ingress("private", "inside")
+		is(t, "the class's address, without the Gateway API", c.addressesOf("private"), "192.0.2.245")
+		is(t, "Services", c.services(routing.Namespace), "wherry-ingress/ingressclass-inside")
+
+		c.installGatewayAPI(func(*apiextensionsv1.CustomResourceDefinition) {})
+		c.gateway("invalid", "addresses: [{value: 192.0.2.240}], infrastructure: {parametersRef: {group: a.b, kind: C, name: d}},")
+		c.ingress("public", "wherry")
+		pass(3 * time.Second)
+		is(t, "the first address that no Gateway names", c.addressesOf("public"), "192.0.2.241")
+
+		c.delete(view.Classes, "", "inside")
+		pass(time.Second)
+		is(t, "the address without the class", c.addressesOf("private"), "")
 	})
 }

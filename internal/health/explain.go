@@ -47,6 +47,7 @@ func (s *Server) ExplainObject(ctx context.Context, request *wherryv1.ExplainObj
 	}
 	found.CheckRestores(ctx, steps, s.planner(ctx))
 	unexamined := len(chains) == 0 && !problems.Examines(key.Resource) && !problems.ReportsReadiness(snap, key)
+	chains = append(chains, found.ExplainIgnored(may, key)...)
 	return &wherryv1.ExplainObjectResponse{Chains: chains, Unexamined: unexamined, HasLeader: !found.NoLeader}, nil
 }
 

@@ -133,6 +133,17 @@ func gatewayScenarios() []scenario {
 			blanks:  []string{"FIRST-LAST", "192.0.2.100-192.0.2.109"},
 		},
 		{
+			name: "two IngressClasses have one address",
+			want: "ingressclass inside: AddressShared",
+			prepare: func(c *testCluster) {
+				c.apply(settings("load-balancer-addresses: 192.0.2.100-192.0.2.109"))
+				withRoute(c)
+				c.apply(ingress("name: old", "web", ""))
+			},
+			cause:  applying(`{kind: IngressClass, metadata: {name: inside}, spec: {controller: wherry.dev/ingress}}`),
+			blanks: []string{"ADDRESS", "192.0.2.109"},
+		},
+		{
 			name: "the setting ingress-gateway has a mistake",
 			want: "ingress default/old: InvalidIngress",
 			says: "default/hmoe",

@@ -51,7 +51,10 @@ func (s *Server) GetStatus(
 	resp.ComposeContainers = found.ComposeContainers(func(key api.Key) bool { return v.shows(key.Resource, key.Namespace) })
 	resp.Problems, resp.ProblemCount = v.problems()
 	notes := found.Notes(may, v.namespace)
-	resp.Notes = notes[:min(len(notes), maxProblems)]
+	resp.Notes = notes[:min(len(notes), maxProblems-1)]
+	if note := found.IgnoredNote(may, v.namespace); note != nil {
+		resp.Notes = append(resp.Notes, note)
+	}
 	found.CheckRestores(ctx, slices.Concat(resp.Problems, resp.Notes), s.planner(ctx))
 	if resp.HasLeader {
 		resp.OmittedPaths = omittedPaths(snap, namespaces)

@@ -3,6 +3,7 @@ package health
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -197,4 +198,29 @@ func TestOnlyAdministratorsTestAlerts(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestWarningsReachStatusAndWhy(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		pod := unreadyPod("shop", "limited")
+		pod.Annotations = map[string]string{"kubernetes.io/egress-bandwidth": "1M", "k8up.io/backup": "false"}
+		c.put("pods", pod)
+		for user, want := range map[string][]string{"admin": {"pod shop/limited"}, "shop": {"pod shop/limited"}, "blog": nil} {
+			c.user = user
+			var got []string
+			for _, note := range c.status().GetNotes() {
+				got = append(got, report.Affected(note))
+			}
+			if diff := cmp.Diff(want, got); diff != "" {
+				c.t.Errorf("the notes for %s (-want +got):\n%s", user, diff)
+			}
+		}
+		c.user = "shop"
+		resp, err := c.ExplainObject(c.t.Context(), &wherryv1.ExplainObjectRequest{Resource: "pods", Namespace: "shop", Name: "limited"})
+		for key := range pod.Annotations {
+			if err != nil || !strings.Contains(resp.String(), key) {
+				c.t.Errorf("ExplainObject = %v, %v; want a Warning about %s", resp, err, key)
+			}
+		}
+	})
 }

@@ -66,7 +66,10 @@ func quoteOdd(name string) string {
 func Affected(p *wherryv1.Problem) string {
 	consequences := p.GetConsequences()
 	var names []string
-	for _, s := range consequences[:min(len(consequences), maxAffected)] {
+	if !IsIgnored(p) { // that note is there to name its objects
+		consequences = consequences[:min(len(consequences), maxAffected)]
+	}
+	for _, s := range consequences {
 		names = append(names, Name(s))
 	}
 	return andMore(names, int(p.GetConsequenceCount()))
@@ -150,3 +153,9 @@ func Sentence(cause string) string {
 	}
 	return strings.TrimSuffix(cause, ".") + "."
 }
+
+// ReasonIgnored is the reason of a Warning that `wherry why` repeats, and of the note that counts the objects with such Warnings.
+const ReasonIgnored = "Ignored"
+
+// IsIgnored reports whether a note or a step has ReasonIgnored.
+func IsIgnored(p *wherryv1.Problem) bool { return p.GetReason() == ReasonIgnored }

@@ -23,15 +23,15 @@ func IsReserved(name string) bool {
 }
 
 // CertificateHost returns the host whose certificate is served for a name in lower case. It returns nil if no host
-// applies.
-func (c Config) CertificateHost(name string) *Host {
-	if h := c.Hosts[name]; h != nil {
+// applies. prefix is a Port.ClassPrefix, or empty.
+func (c Config) CertificateHost(prefix, name string) *Host {
+	if h := c.Hosts[prefix+name]; h != nil {
 		return h
 	}
-	if h := c.Hosts[WildcardOf(name)]; h != nil {
+	if h := c.Hosts[prefix+WildcardOf(name)]; h != nil {
 		return h
 	}
-	return c.Hosts[AnyHost]
+	return c.Hosts[prefix+AnyHost]
 }
 
 // Covers reports whether the certificate is valid for a name in lower case, which may be a wildcard.

@@ -29,7 +29,7 @@ func TestWildcards(t *testing.T) {
 func TestCertificateHostIsTheMostSpecific(t *testing.T) {
 	c := Config{Hosts: map[string]*Host{"www.test": {Managed: "exact"}, "*.test": {Managed: "wildcard"}, AnyHost: {Managed: "any"}}}
 	for name, want := range map[string]string{"www.test": "exact", "x.test": "wildcard", "x.y.test": "any", "test": "any"} {
-		if got := c.CertificateHost(name).Managed; got != want {
+		if got := c.CertificateHost("", name).Managed; got != want {
 			t.Errorf("%s gets the host %s, want %s", name, got, want)
 		}
 	}

@@ -29,6 +29,9 @@ type Port struct {
 	// host names of the listeners. For each name the more specific host counts (the name, a wildcard, AnyHost) and, if
 	// both are equally specific, that of the Ingresses. A listener's host counts on all ports of its Gateway.
 	Ingresses bool `json:"ingresses,omitempty"`
+	// ClassPrefix, unless it is empty, makes the port serve other Ingresses in that way: those whose keys in Config.Hosts begin
+	// with it. No other Gateway serves them. Ingresses is false then, so an older ingressd serves none here.
+	ClassPrefix string `json:"classPrefix,omitempty"`
 	// ClientValidation applies to each ListenerHTTPS, and to the Ingresses on the port.
 	ClientValidation *ClientValidation `json:"clientValidation,omitempty"`
 	// BackendKeyPair is the key in Config.KeyPairs of the certificate that ingressd shows to the backends that it verifies.
@@ -90,13 +93,21 @@ func HostKey(podPort uint16, listenerHostname, host string) string {
 	return strconv.Itoa(int(podPort)) + ":" + listenerHostname + "/" + host
 }
 
+// ClassPrefix returns a Port.ClassPrefix. Like HostKey, it has a slash.
+func ClassPrefix(class string) string { return classMark + class + "/" }
+
+const classMark = "@"
+
 // HostOf returns the host in a key of Config.Hosts, and whether the key is that of a listener's host.
 func HostOf(key string) (host string, onListener bool) {
 	if _, host, found := strings.Cut(key, "/"); found {
-		return host, true
+		return host, !strings.HasPrefix(key, classMark)
 	}
 	return key, false
 }
+
+// ServesIngresses reports whether the port has Ingresses or a ClassPrefix.
+func (p *Port) ServesIngresses() bool { return p.Ingresses || p.ClassPrefix != "" }
 
 // HostnameMatches reports whether the host name of a listener, or of a listener's host, covers a name in lower case.
 func HostnameMatches(hostname, name string) bool {

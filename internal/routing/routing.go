@@ -14,7 +14,7 @@ import (
 type Config struct {
 	Options Options
 	// Hosts is keyed by a name in lower case, by a wildcard such as "*.example.com", which matches one label, or by
-	// AnyHost. The hosts of Gateways' listeners are keyed by HostKey.
+	// AnyHost. The hosts of Gateways' listeners are keyed by HostKey. See also Port.ClassPrefix.
 	Hosts map[string]*Host
 	// Backends is keyed by "NAMESPACE/SERVICE:PORT".
 	Backends map[string]*Backend

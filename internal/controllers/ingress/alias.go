@@ -64,7 +64,8 @@ func (c *controller) aliasTasks(s *store.Snapshot, list []gateways.Gateway) (tas
 		key := api.Key{Resource: "services", Namespace: g.Namespace, Name: aliasName(g.Name)}
 		wanted[key] = true
 		have, exists := s.Lookup(key).(*corev1.Service)
-		switch obj := stored(s, g); {
+		switch obj := s.Lookup(g.Key()); {
+		case g.Class != nil: // it has no namespace, and its address is fixed
 		case obj == nil || g.DeletionTimestamp != nil: // the garbage collector may be deleting the alias
 		case exists && !isAlias(have):
 			message := "another Service has the name " + key.Name + ", so the Gateway has no DNS name in its namespace; rename that Service"

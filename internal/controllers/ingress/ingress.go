@@ -133,11 +133,10 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	}
 	set := settings.Read(s)
 	classErr := c.gatewayClass(ctx, s, set.Ingress.Enabled)
-	addresses := addressesOf(s, set, result)
 	aliases, taken := c.aliasTasks(s, result.Gateways)
 	unrecorded := c.record(ctx, s, result.Owners)
 	if unrecorded == nil { // a status changes the resourceVersion, which decides about a host until the host is recorded
-		statuses, err := c.ingressTasks(s, result.Served, addresses)
+		statuses, err := c.ingressTasks(s, result.Entrances)
 		if err != nil {
 			return 0, err
 		}
@@ -147,10 +146,13 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	unwritten, workloadErr := c.workload(ctx, s, set, result, &next)
 	failed := errors.Join(unrecorded, classErr, workloadErr, c.class(ctx, s, set.Ingress.Enabled), c.userRoles(ctx, s, set.Ingress.Enabled))
 	problems := slices.Concat(result.Problems, taken, unwritten)
-	pending := len(result.Served) > 0 && len(addresses) == 0
-	if waited := since(&c.pending, pending); pending {
+	pending := slices.DeleteFunc(slices.Clone(result.Entrances), func(e ingresses.Entrance) bool {
+		return len(e.Ingresses) == 0 || len(addressesOf(s, e)) > 0
+	})
+	waited := since(&c.pending, len(pending) > 0)
+	for _, e := range pending {
 		next.within(startup - waited)
-		problems = append(problems, noAddress(s, set, result.Served, waited)...)
+		problems = append(problems, noAddress(s, set, e, waited)...)
 	}
 	next.within(c.report(problems))
 	return time.Duration(next), failed
@@ -163,7 +165,8 @@ func (c *controller) workload(
 ) ([]ingresses.Problem, error) {
 	needed := len(result.Served) > 0 || len(result.Gateways) > 0
 	unused := since(&c.unused, !needed)
-	noIngress := since(&c.noIngress, len(result.Served) == 0)
+	needsService := slices.ContainsFunc(result.Entrances, func(e ingresses.Entrance) bool { return e.IsService() && len(e.Ingresses) > 0 })
+	noIngress := since(&c.noIngress, !needsService)
 	// A new Gateway of the same name can only get the address after the old Service is gone.
 	failed := reconcile.DeleteAll(ctx, c.write, obsoleteServices(s, result.Gateways))
 	if err := c.savePins(ctx, s); err != nil { // no Service is removed before its pins are saved
@@ -185,13 +188,13 @@ func (c *controller) workload(
 	switch {
 	case set.Ingress.Gateway != "":
 		failed = errors.Join(failed, c.remove(ctx, s, serviceKey))
-	case len(result.Served) == 0:
+	case !needsService:
 		retire(noIngress, serviceKey)
 	}
 	if r, ok := s.Get(namespaceKey); ok && r.Index.Deleting {
 		return nil, failed // it is created again when it is gone
 	}
-	failed = errors.Join(failed, c.deploy(ctx, s, len(result.Served) > 0 && set.Ingress.Gateway == "", set.Ingress.Zone != ""))
+	failed = errors.Join(failed, c.deploy(ctx, s, needsService, set.Ingress.Zone != ""))
 	if _, ok := s.Get(namespaceKey); !ok {
 		return nil, failed // the creation of the namespace causes the next call
 	}

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/support"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
@@ -23,19 +24,12 @@ import (
 
 const (
 	// servicePrefix begins the names of both Services of a Gateway.
-	servicePrefix = "gateway-"
-	// addressesAnnotation asks a load balancer for an address of each family.
-	addressesAnnotation = "metallb.io/loadBalancerIPs"
-	reasonNotWritten    = "ServiceNotWritten"
+	servicePrefix    = "gateway-"
+	reasonNotWritten = "ServiceNotWritten"
 )
 
 func gatewayServiceKey(g gateways.Gateway) api.Key {
 	return inNamespace("services", gateways.ServiceName(g.Gateway))
-}
-
-// stored returns the stored form of a Gateway.
-func stored(s *store.Snapshot, g gateways.Gateway) api.Object {
-	return s.Lookup(api.Key{Resource: gateways.Gateways, Namespace: g.Namespace, Name: g.Name})
 }
 
 // obsoleteServices returns the LoadBalancer Services of the Gateways that are not in the list.
@@ -110,7 +104,7 @@ func (c *controller) gatewayServices(ctx context.Context, s *store.Snapshot, lis
 		if !complete {
 			err = errors.Join(err, ungranted)
 		}
-		obj := stored(s, g)
+		obj := s.Lookup(g.Key())
 		lostRace := errors.Is(err, apierr.ErrConflict) || errors.Is(err, apierr.ErrAlreadyExists) // the next pass mends that
 		if err != nil && !lostRace && obj != nil {
 			message := fmt.Sprintf("Service %s/%s does not follow the Gateway: %v", want.Namespace, want.Name, err)
@@ -164,17 +158,20 @@ func gatewayService(g gateways.Gateway, have *corev1.Service, podPorts map[servi
 	if !g.Unchanged { // an invalid Gateway that waits for a fixed address must not get an automatic address
 		requestAddresses(svc, texts(g.Addresses))
 	}
+	if svc.Annotations[support.AddressAnnotation] == "" { // a copy from spec.infrastructure would override the validated address
+		maps.DeleteFunc(svc.Annotations, func(key, _ string) bool { return slices.Contains(support.AddressAnnotations, key) })
+	}
 	return svc, len(spec.Ports) == len(g.Ports)
 }
 
 // requestAddresses uses the field for a single address, since more load balancers know it than the annotation.
 func requestAddresses(svc *corev1.Service, addresses []string) {
 	svc.Spec.LoadBalancerIP = ""
-	delete(svc.Annotations, addressesAnnotation)
+	delete(svc.Annotations, support.AddressAnnotation)
 	if len(addresses) == 1 {
 		svc.Spec.LoadBalancerIP = addresses[0]
 	} else if len(addresses) > 1 {
-		svc.Annotations[addressesAnnotation] = strings.Join(addresses, ",")
+		svc.Annotations[support.AddressAnnotation] = strings.Join(addresses, ",")
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/api/support"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routing"
@@ -156,8 +157,8 @@ func TestInfrastructure(t *testing.T) {
 	check("labels", svc.Labels, map[string]string{"team": "x", "app.kubernetes.io/name": "ingressd", gatewayv1.GatewayNameLabelKey: "a"})
 	check("annotations", svc.Annotations, map[string]string{
 		"external-dns.alpha.kubernetes.io/hostname": "a.test", routing.GatewayAnnotation: "net/a",
-		addressesAnnotation: "192.0.2.1,fd00::1",
-		copiedLabels:        "app.kubernetes.io/name team", copiedAnnotations: "external-dns.alpha.kubernetes.io/hostname",
+		support.AddressAnnotation: "192.0.2.1,fd00::1",
+		copiedLabels:              "app.kubernetes.io/name team", copiedAnnotations: "external-dns.alpha.kubernetes.io/hostname",
 	})
 	check("annotations of the alias", alias(g, nil, "", "").Annotations,
 		map[string]string{routing.GatewayAnnotation: "net/a", copiedLabels: "app.kubernetes.io/name team"})

@@ -36,14 +36,14 @@ const (
 
 type address = networkingv1.IngressLoadBalancerIngress
 
-// addressesOf returns the addresses at which the Ingresses are served.
-func addressesOf(s *store.Snapshot, set settings.Settings, result ingresses.Result) (out []address) {
+// addressesOf returns the addresses at which the Ingresses of an entrance are served.
+func addressesOf(s *store.Snapshot, e ingresses.Entrance) (out []address) {
 	key := serviceKey
-	if set.Ingress.Gateway != "" {
-		if result.IngressGateway == nil {
+	if !e.IsService() {
+		if e.Gateway == nil {
 			return nil
 		}
-		key = gatewayServiceKey(*result.IngressGateway)
+		key = gatewayServiceKey(*e.Gateway)
 	}
 	if svc, ok := s.Lookup(key).(*corev1.Service); ok {
 		for _, in := range svc.Status.LoadBalancer.Ingress {
@@ -54,14 +54,17 @@ func addressesOf(s *store.Snapshot, set settings.Settings, result ingresses.Resu
 }
 
 // ingressTasks give the served Ingresses their addresses, and take them from the Ingresses that are no longer served.
-func (c *controller) ingressTasks(s *store.Snapshot, served []*networkingv1.Ingress, addresses []address) (out []*task, err error) {
+func (c *controller) ingressTasks(s *store.Snapshot, entrances []ingresses.Entrance) (out []*task, err error) {
 	all, err := store.List[*networkingv1.Ingress](s, view.Ingresses, "")
 	if err != nil {
 		return nil, err
 	}
 	want := map[types.UID][]address{}
-	for _, ing := range served {
-		want[ing.UID] = addresses
+	for _, e := range entrances {
+		addresses := addressesOf(s, e)
+		for _, ing := range e.Ingresses {
+			want[ing.UID] = addresses
+		}
 	}
 	for _, ing := range all {
 		addresses, ours := want[ing.UID]
@@ -187,27 +190,27 @@ func writtenHere(obj api.Object) bool {
 }
 
 // noAddress returns the problems of Ingresses whose Service has had no address for some time.
-func noAddress(s *store.Snapshot, set settings.Settings, served []*networkingv1.Ingress, waited time.Duration) (out []ingresses.Problem) {
-	subject := "Service " + routing.Namespace + "/" + routing.Name
+func noAddress(s *store.Snapshot, set settings.Settings, e ingresses.Entrance, waited time.Duration) (out []ingresses.Problem) {
 	var why string
 	switch owner, port := portOwner(s, set); {
-	case owner != nil && gateways.Of(owner) != "":
+	case e.IsService() && owner != nil && gateways.Of(owner) != "":
 		why = fmt.Sprintf("port %d of the nodes belongs to Gateway %s. Set ingress-gateway to %[2]s to serve the Ingresses there, "+
 			"or set load-balancer-addresses to give each its own address", port, gateways.Of(owner))
-	case owner != nil:
+	case e.IsService() && owner != nil:
 		why = fmt.Sprintf("port %d of the nodes belongs to Service %s/%s. Set load-balancer-addresses to give each Service "+
 			"its own address or, if that Service is another ingress controller, set spec.ingressClassName to its class",
 			port, owner.Namespace, owner.Name)
 	case waited < startup:
 		return nil
-	case set.Ingress.Gateway != "":
-		subject = "Gateway " + set.Ingress.Gateway
-		why = "create that Gateway, read its status, or change the setting ingress-gateway"
+	case e.Class != nil && e.GatewayName == "":
+		why = "for the reason, run: wherry why ingressclass/" + e.Class.Name
+	case !e.IsService():
+		why = "create that Gateway, read its status, or change " + e.ChosenBy()
 	default:
 		why = "for the reason, run: kubectl describe service,daemonset,pods --namespace " + routing.Namespace
 	}
-	message := fmt.Sprintf("%s has no address, so no request from outside arrives; %s", subject, why)
-	for _, ing := range served {
+	message := fmt.Sprintf("%s has no address, so no request from outside arrives; %s", e, why)
+	for _, ing := range e.Ingresses {
 		out = append(out, ingresses.Problem{Object: ing, Reason: "NoAddress", Message: message})
 	}
 	return out

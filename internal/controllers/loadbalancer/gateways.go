@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// settle is the age at which a Gateway's Service gets a new automatic address. Until then, the Gateways that are applied
+	// settle is the age at which a Service gets a new automatic address. Until then, the Services and Gateways that are applied
 	// along with it can name their addresses. Timestamps are rounded down to seconds, so the wait may be a second shorter.
 	settle = 3 * time.Second
 	// quarantine is the time for which no other Gateway gets a released automatic address.

@@ -145,6 +145,16 @@ func TestAddressesOfGateways(t *testing.T) {
 			"1s +B:80=10.0.0.1 => A= B=10.0.0.1",
 			"2s => A=10.0.0.2 B=10.0.0.1",
 		}},
+		{"also those of Services", pool, []string{
+			"+web:80 => web=",
+			"1s +dns:80=10.0.0.1 => web= dns=10.0.0.1",
+			"2s => web=10.0.0.2 dns=10.0.0.1",
+		}},
+		{"an automatic address yields to a Gateway only", pool, []string{
+			"+web:80 3s => web=10.0.0.1",
+			"+forged:80=10.0.0.1 => web=10.0.0.1 forged=",
+			"1h +A:80=10.0.0.1 => web=10.0.0.2 forged= A=10.0.0.1",
+		}},
 		{"automatic addresses", "10.0.0.1-10.0.0.2", []string{
 			"+A:80 3s => A=10.0.0.1",
 			"-A +B:80 3s => B=10.0.0.2",
@@ -152,7 +162,7 @@ func TestAddressesOfGateways(t *testing.T) {
 			"-A +C:80 3s => B=10.0.0.2 C=NotAssigned",
 			"9m => B=10.0.0.2 C=NotAssigned",
 			"1m => B=10.0.0.2 C=10.0.0.1",
-			"-B +web:80 => C=10.0.0.1 web=10.0.0.2",
+			"-B +web:80 3s => C=10.0.0.1 web=10.0.0.2",
 		}},
 		{"the nodes' addresses", "", []string{
 			"+Z:80 1s +B:81 => Z=" + nodes + " B=NotAssigned",

@@ -57,6 +57,7 @@ func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 			{Resource: "nodes", Keys: when(nodeChanged)},
 			{Resource: "endpointslices.discovery.k8s.io", Keys: when(sliceChanged)},
 			{Resource: "configmaps", Keys: when(configChanged)},
+			{Resource: gateways.Gateways, Keys: when(func(store.Event, *store.Snapshot) bool { return true })},
 		},
 	}
 }
@@ -130,7 +131,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 	case set.LoadBalancer == settings.LoadBalancerNone:
 		results = planNone(services, nodes)
 	case set.LoadBalancerAddresses != "":
-		results = planOwn(services, nodes, set.LoadBalancerAddresses, reserved, time.Now().UTC().Truncate(time.Second))
+		now := time.Now().UTC().Truncate(time.Second)
+		results = planOwn(services, nodes, set.LoadBalancerAddresses, reserved, now, namedByGateways(s)...)
 	default:
 		results = planNodes(services, usable(nodes), func(svc *corev1.Service, node string) bool { return serves(s, svc, node) }, reserved)
 	}

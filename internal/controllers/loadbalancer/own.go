@@ -45,15 +45,19 @@ func planNone(services []*corev1.Service, nodes []*corev1.Node) map[api.Key]resu
 
 // planOwn gives each service of type LoadBalancer an address per IP family. Existing addresses are kept,
 // then requests are granted, then free addresses are assigned. The nodes decide which node
-// holds an address. planOwn brings the reservations up to date.
+// holds an address. planOwn brings the reservations up to date. The named addresses are given only on request.
 func planOwn(
-	services []*corev1.Service, nodes []*corev1.Node, addresses settings.Addresses, all reservations, now time.Time,
+	services []*corev1.Service, nodes []*corev1.Node, addresses settings.Addresses, all reservations, now time.Time, named ...netip.Addr,
 ) map[api.Key]result {
 	services = slices.SortedFunc(slices.Values(services), older)
 	services = slices.DeleteFunc(services, func(s *corev1.Service) bool { return !managed(s) })
 	p := &pool{
 		addresses: addresses, owners: ownersOf(nodes), users: map[netip.Addr][]*corev1.Service{},
 		rest: map[corev1.IPFamily][]netip.Addr{}, reservations: all, named: map[netip.Addr]bool{}, now: now,
+		yielded: map[netip.Addr]bool{},
+	}
+	for _, ip := range named {
+		p.named[ip] = true
 	}
 	for ip := range addresses.All() {
 		switch r, reserved := all[reservationKey(ip)]; {
@@ -68,7 +72,8 @@ func planOwn(
 	for _, s := range services { // the record decides again if the pool is removed
 		results[keyOf(s)] = result{held: held(s)}
 	}
-	for _, step := range []func(*corev1.Service, *result){p.keep, p.requestReserved, p.request, p.regain, p.fill} {
+	steps := []func(*corev1.Service, *result){p.name, p.keepOrYield, p.requestReserved, p.keep, p.request, p.regain, p.fill}
+	for _, step := range steps {
 		for _, s := range services {
 			r := results[keyOf(s)]
 			step(s, &r)
@@ -89,6 +94,7 @@ type pool struct {
 	reservations reservations
 	automatic    []netip.Addr        // the addresses with an automatic reservation, in the order of their release
 	named        map[netip.Addr]bool // by Gateways
+	yielded      map[netip.Addr]bool // see keepOrYield
 	now          time.Time
 }
 
@@ -169,29 +175,60 @@ func declines(s *corev1.Service, f corev1.IPFamily) bool {
 	return isGateway(s) && len(texts) > 0 && !hasFamily(texts, f)
 }
 
-// keep reserves the addresses that a service already has in its status.
-func (p *pool) keep(s *corev1.Service, r *result) {
+// name records the addresses that a Gateway requests.
+func (p *pool) name(s *corev1.Service, _ *result) {
+	for _, text := range requestOf(s).texts {
+		if ip, err := netip.ParseAddr(text); err == nil && isGateway(s) {
+			p.named[ip] = true
+		}
+	}
+}
+
+// present returns the addresses in a service's status that it still wants.
+func (p *pool) present(s *corev1.Service) (out []netip.Addr) {
 	for _, in := range s.Status.LoadBalancer.Ingress {
 		ip, err := netip.ParseAddr(in.IP)
 		if err != nil || !p.addresses.Contains(ip) {
 			continue
 		}
-		stillWanted := acceptsAny(s, api.FamilyOf(ip)) || requestOf(s).has(ip.String())
-		if stillWanted && p.canGive(s, r, ip) {
+		if acceptsAny(s, api.FamilyOf(ip)) || requestOf(s).has(ip.String()) {
+			out = append(out, ip)
+		}
+	}
+	return out
+}
+
+// keepOrYield is like keep, but first offers an automatic address to a Gateway that names it: a router may forward to it, and
+// the service has it only because it was applied first. Tenants cannot create Gateways, so they cannot take addresses this way.
+func (p *pool) keepOrYield(s *corev1.Service, r *result) {
+	for _, ip := range p.present(s) {
+		switch {
+		case p.named[ip] && !isGateway(s) && !requestOf(s).has(ip.String()):
+			p.yielded[ip] = true
+		case p.canGive(s, r, ip):
 			p.give(s, r, ip)
 		}
 	}
 }
 
-// requestReserved gives a Gateway the addresses that it requests and that are reserved for it, before older services ask.
+// keep reserves the addresses that a service already has in its status.
+func (p *pool) keep(s *corev1.Service, r *result) {
+	for _, ip := range p.present(s) {
+		if p.canGive(s, r, ip) {
+			p.give(s, r, ip)
+		}
+	}
+}
+
+// requestReserved gives a Gateway the addresses that it requests and that are reserved for it or yielded, before older services ask.
 func (p *pool) requestReserved(s *corev1.Service, r *result) {
 	if !isGateway(s) {
 		return
 	}
 	for _, text := range requestOf(s).texts {
 		ip, _ := netip.ParseAddr(text) // the pool does not contain an invalid address
-		p.named[ip] = true
-		if p.addresses.Contains(ip) && p.isReservedFor(s, ip) && p.canGive(s, r, ip) {
+		entitled := p.isReservedFor(s, ip) || p.yielded[ip] && p.reserved(s, ip) == ""
+		if p.addresses.Contains(ip) && entitled && p.canGive(s, r, ip) {
 			p.give(s, r, ip)
 		}
 	}
@@ -229,7 +266,7 @@ func (p *pool) fill(s *corev1.Service, r *result) {
 			continue
 		}
 		switch age := p.now.Sub(s.CreationTimestamp.Time); {
-		case isGateway(s) && age >= 0 && age < settle:
+		case age >= 0 && age < settle:
 			r.retry = settle - age
 		case isGateway(s) && len(p.reservations) >= maxReservations:
 			r.problems = append(r.problems, "no address can be reserved: "+recordFull())

@@ -157,6 +157,8 @@ func TestPlanOwn(t *testing.T) {
 				"use externalTrafficPolicy Cluster, or another address"},
 		"MetalLB's annotations": {"{} = 10.0.0.2 @ metallb.io/loadBalancerIPs=10.0.0.3; {} @ metallb.universe.tf/loadBalancerIPs=10.0.0.3",
 			"0: 10.0.0.3; 1: 10.0.0.3"},
+		"Cilium's and kube-vip's": {"{} @ lbipam.cilium.io/ips=10.0.0.3; {} @ kube-vip.io/loadbalancerIPs=10.0.0.2",
+			"0: 10.0.0.3; 1: 10.0.0.2"},
 		"an annotation without an address": {"{} @ metallb.io/loadBalancerIPs=x",
 			"0: ! annotation metallb.io/loadBalancerIPs x is not in the cluster's setting load-balancer-addresses (10.0.0.1-10.0.0.3)"},
 		"requested, but not in the setting": {"{loadBalancerIP: 10.0.0.4}",

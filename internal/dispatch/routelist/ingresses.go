@@ -14,11 +14,12 @@ import (
 // ingressRoutes returns the routes of Ingresses by host, and then in the order in which they are matched.
 func (l *listing) ingressRoutes() (list []*wherryv1.Route) {
 	hosts := l.compiled.Config.Hosts
-	for _, name := range slices.Sorted(maps.Keys(hosts)) {
-		if _, onListener := routing.HostOf(name); onListener {
+	for _, key := range slices.Sorted(maps.Keys(hosts)) {
+		name, onListener := routing.HostOf(key)
+		if onListener {
 			continue
 		}
-		h := hosts[name]
+		h := hosts[key]
 		for _, r := range append(slices.Clip(h.Routes), h.Default) {
 			if r != nil && l.showsIngressRoute(r) {
 				list = append(list, l.ingressRoute(name, h, r))

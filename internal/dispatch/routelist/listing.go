@@ -70,6 +70,9 @@ func (l *listing) gateways() (list []*wherryv1.Gateway) {
 		}
 	}
 	for _, g := range l.compiled.Gateways {
+		if g.Class != nil {
+			continue
+		}
 		key := gatewayKey(g.Namespace, g.Name)
 		readableParent := named[key] && l.mayRead(key)
 		if !readableParent && !l.shows(gateways.Gateways, g.Namespace) {

@@ -6,6 +6,7 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
@@ -13,7 +14,6 @@ import (
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/unserved"
 	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 	"github.com/wherry-project/wherry/internal/routecompiler/view"
-	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/settings"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -60,10 +60,6 @@ func (l *listing) isDefined(resource string) bool {
 	return served
 }
 
-func (o *objects) serves(ing *networkingv1.Ingress) bool {
-	return o.enabled && ingresses.Ours(ing, o.classes)
-}
-
 // problems returns the problems of the objects that get entries. A message may name objects of other namespaces, but each is
 // also an Event of its object, or a part of what `wherry status` tells that object's readers.
 func (l *listing) problems(o *objects) (list []*wherryv1.RouteProblem) {
@@ -95,6 +91,9 @@ func (l *listing) problems(o *objects) (list []*wherryv1.RouteProblem) {
 
 // kindOf returns the kind and the resource of an object that the compiler has read.
 func (l *listing) kindOf(obj api.Object) (kind, resource string) {
+	if _, isClass := obj.(*networkingv1.IngressClass); isClass {
+		return "IngressClass", view.Classes
+	}
 	custom, isCustom := obj.(*api.Dynamic)
 	if !isCustom {
 		return "Ingress", view.Ingresses
@@ -119,21 +118,28 @@ func (l *listing) warnings(o *objects) (list []string) {
 	if !o.enabled {
 		return append(list, settings.IngressOff())
 	}
-	hasAddress := func(ing *networkingv1.Ingress) bool { return o.serves(ing) && len(ing.Status.LoadBalancer.Ingress) > 0 }
-	if slices.ContainsFunc(o.ingresses, o.serves) && !slices.ContainsFunc(o.ingresses, hasAddress) {
-		list = append(list, "the "+l.entrance()+" has no address, so no request from outside arrives; "+
-			"if that lasts, the Events of an Ingress say why: wherry describe ingress")
+	waiting := map[types.UID]bool{} // has the Ingresses that get entries
+	for _, ing := range o.ingresses {
+		waiting[ing.UID] = len(ing.Status.LoadBalancer.Ingress) == 0
+	}
+	waits := func(ing *networkingv1.Ingress) bool { return waiting[ing.UID] }
+	hasAddress := func(ing *networkingv1.Ingress) bool {
+		_, shown := waiting[ing.UID]
+		return shown && !waits(ing)
+	}
+	for _, e := range l.compiled.Entrances {
+		if slices.ContainsFunc(e.Ingresses, waits) && !slices.ContainsFunc(e.Ingresses, hasAddress) {
+			list = append(list, "the "+l.entrance(e)+" has no address, so no request from outside arrives; "+
+				"if that lasts, the Events of an Ingress say why: wherry describe ingress")
+		}
 	}
 	return list
 }
 
-// entrance names the object at whose addresses the Ingresses are served.
-func (l *listing) entrance() string {
-	switch g := l.compiled.IngressGateway; {
-	case g == nil:
-		return "Service " + routing.Namespace + "/" + routing.Name
-	case l.mayRead(gatewayKey(g.Namespace, g.Name)):
-		return "Gateway " + g.Namespace + "/" + g.Name
+// entrance names the object at whose addresses some Ingresses are served.
+func (l *listing) entrance(e ingresses.Entrance) string {
+	if e.GatewayName == "" || e.Gateway != nil && l.mayRead(e.Gateway.Key()) {
+		return e.String()
 	}
 	return "Gateway of the Ingresses"
 }

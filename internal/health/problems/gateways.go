@@ -27,8 +27,11 @@ var gatewayResources = slices.Concat(
 
 // RoutingResource returns the resource of the kind Ingress, or of a kind of the Gateway API that can ask for a certificate.
 func RoutingResource(kind string) string {
-	if kind == "Ingress" {
+	switch kind {
+	case "Ingress":
 		return view.Ingresses
+	case "IngressClass":
+		return view.Classes
 	}
 	return strings.ToLower(kind) + "s." + gatewayv1.GroupName
 }
@@ -36,8 +39,6 @@ func RoutingResource(kind string) string {
 func sourceKey(source routing.Source) api.Key {
 	return keyOf(RoutingResource(source.Kind), source.Namespace, source.Name)
 }
-
-func gatewayKey(g *gateways.Gateway) api.Key { return keyOf(gateways.Gateways, g.Namespace, g.Name) }
 
 // usesGateways reports whether the cluster has any object that checkGateways examines, apart from classes.
 func usesGateways(s *search) bool {
@@ -53,9 +54,12 @@ func checkGateways(s *search, compiled ingresses.Result, enabled bool) {
 			mistakes[g.UID] = slices.DeleteFunc(mistakes[g.UID], lacksAddress)
 		}
 	}
+	checkIngressClasses(s, mistakes)
+	ignored := ignoredByObject(compiled.Problems)
 	for _, resource := range gatewayResources {
 		for key, obj := range each[*api.Dynamic](s, resource, "") {
 			objects[resource] = append(objects[resource], obj)
+			addIgnored(s, key, obj, ignored[obj.UID])
 			if list := mistakes[obj.UID]; len(list) > 0 {
 				s.add(misconfigured(s, key, obj, list))
 			}
@@ -98,6 +102,9 @@ func editRemedy(s *search, key api.Key) *remedy.Remedy {
 }
 
 func invalidReason(key api.Key) string {
+	if key.Resource == view.Classes {
+		return "InvalidIngress"
+	}
 	if slices.Contains([]string{gateways.Classes, gateways.Gateways, gateways.ListenerSets}, key.Resource) {
 		return "InvalidGateway"
 	}
@@ -105,7 +112,7 @@ func invalidReason(key api.Key) string {
 }
 
 // misconfigured returns the finding of an object that is not served as written.
-func misconfigured(s *search, key api.Key, obj *api.Dynamic, mistakes []ingresses.Problem) *Finding {
+func misconfigured(s *search, key api.Key, obj api.Object, mistakes []ingresses.Problem) *Finding {
 	f := &Finding{
 		Key:    key,
 		Aspect: aspectConfig,
@@ -120,8 +127,8 @@ func misconfigured(s *search, key api.Key, obj *api.Dynamic, mistakes []ingresse
 		f.Critical = f.Critical || m.Outage
 	}
 	f.Cause = strings.Join(causes, ". Also, ")
-	if onlyCertificates(mistakes) {
-		f.keyPairs = listenerKeyPairs(obj)
+	if custom, ok := obj.(*api.Dynamic); ok && onlyCertificates(mistakes) {
+		f.keyPairs = listenerKeyPairs(custom)
 	}
 	return f
 }
@@ -163,7 +170,7 @@ func settingRemedy(s *search, name string, value remedy.Value) *remedy.Remedy {
 // checkGatewayAddress reports a Gateway that clients cannot reach. The cluster writes a Gateway's Service, so only the
 // Gateway's finding has a remedy, and the Service's finding becomes its consequence.
 func checkGatewayAddress(s *search, g *gateways.Gateway) {
-	key := gatewayKey(g)
+	key := g.Key()
 	svcKey := serviceKey(routing.Namespace, gateways.ServiceName(g.Gateway))
 	svc := get[*corev1.Service](s, svcKey)
 	f := &Finding{
@@ -172,9 +179,9 @@ func checkGatewayAddress(s *search, g *gateways.Gateway) {
 		Reason:   "NoAddress",
 		Cause:    "it has no address",
 		Advice:   "Its conditions and Events say why",
-		Remedy:   remedy.Wherry(key.Namespace, "describe %s", targetAs("gateway", g.Name)),
+		Remedy:   remedy.Wherry(key.Namespace, "describe %s", targetAs(s.kindOf(key), key.Name)),
 		Critical: true,
-		Quiet:    s.recent(lastChange(get[*api.Dynamic](s, key)), moment),
+		Quiet:    s.recent(lastChange(get[api.Object](s, key)), moment),
 	}
 	if svc == nil {
 		if s.find(key, aspectConfig) == nil {

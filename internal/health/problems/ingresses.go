@@ -10,8 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/support"
 	"github.com/wherry-project/wherry/internal/report/remedy"
-	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 	"github.com/wherry-project/wherry/internal/routecompiler/view"
 	"github.com/wherry-project/wherry/internal/routing"
@@ -24,7 +24,8 @@ var proxyKey = serviceKey(routing.Namespace, routing.Name)
 
 // checkIngresses reports the Gateways, routes and Ingresses that are not served as written, and then checks their certificates.
 func checkIngresses(s *search) {
-	if s.snap.Count(view.Ingresses, "") == 0 && !usesGateways(s) {
+	hasUsersClasses := s.snap.Count(view.Classes, "") > 1 // the cluster creates one
+	if s.snap.Count(view.Ingresses, "") == 0 && !hasUsersClasses && !usesGateways(s) {
 		return
 	}
 	// Either step fails only while this member lacks an encryption key, which it gets within moments.
@@ -39,9 +40,12 @@ func checkIngresses(s *search) {
 	mistakes := mistakesByObject(compiled.Problems)
 	enabled := settings.Read(s.snap).Ingress.Enabled
 	checkGateways(s, compiled, enabled)
-	entry := proxyKey
-	if g := compiled.IngressGateway; g != nil {
-		entry = gatewayKey(g)
+	ignored := ignoredByObject(compiled.Problems)
+	entrances := map[types.UID]ingresses.Entrance{}
+	for _, e := range compiled.Entrances {
+		for _, ing := range e.Ingresses {
+			entrances[ing.UID] = e
+		}
 	}
 	for key, ing := range each[*networkingv1.Ingress](s, view.Ingresses, "") {
 		ours := enabled && ingresses.Ours(ing, classes)
@@ -50,13 +54,42 @@ func checkIngresses(s *search) {
 			list = []ingresses.Problem{{Message: strings.Join(warnings, "; "), Outage: true}}
 		}
 		if len(list) > 0 {
-			s.add(invalidIngress(s, key, ing, list, compiled.IngressGateway))
+			s.add(invalidIngress(s, key, ing, list, entrances[ing.UID]))
 		}
 		checkBackends(s, key, backendServices(ing))
-		checkIngressAddress(s, key, ing, ours, entry)
+		checkIngressAddress(s, key, ing, ours, entranceKey(entrances[ing.UID]))
+		addIgnored(s, key, ing, ignored[ing.UID])
 	}
 	checkPolicies(s, compiled.Connections)
 	checkCertificates(s, compiled.Config)
+}
+
+// entranceKey returns the object that has the addresses of an entrance, or the zero Key if it is missing.
+func entranceKey(e ingresses.Entrance) api.Key {
+	switch {
+	case e.IsService():
+		return proxyKey
+	case e.Gateway != nil:
+		return e.Gateway.Key()
+	}
+	return api.Key{}
+}
+
+// checkIngressClasses reports the classes that are not served as written, or that share their addresses.
+func checkIngressClasses(s *search, mistakes map[types.UID][]ingresses.Problem) {
+	for key, class := range each[*networkingv1.IngressClass](s, view.Classes, "") {
+		list := mistakes[class.UID]
+		if len(list) == 0 {
+			continue
+		}
+		f := misconfigured(s, key, class, list)
+		if list[0].Reason == ingresses.ReasonClassShared {
+			f.Reason = "AddressShared"
+			command := remedy.Wherry("", "annotate %s %s=ADDRESS", target(key), remedy.Key(support.AddressAnnotation))
+			f.suggest("Give it a free address of the setting load-balancer-addresses", s.changing(key, command))
+		}
+		s.add(f)
+	}
 }
 
 // mistakesByObject groups problems by their object. An annotation or a field that Wherry ignores is no mistake, and
@@ -64,18 +97,15 @@ func checkIngresses(s *search) {
 func mistakesByObject(all []ingresses.Problem) map[types.UID][]ingresses.Problem {
 	mistakes := map[types.UID][]ingresses.Problem{}
 	for _, p := range all {
-		ignored := p.Reason == ingresses.ReasonUnsupported || p.Reason == gateways.ReasonIgnored
-		harmless := ignored && !p.Outage
-		if !harmless && p.Reason != ingresses.ReasonCanaryDown {
+		if !p.Ignored() && p.Reason != ingresses.ReasonCanaryDown {
 			mistakes[p.Object.GetUID()] = append(mistakes[p.Object.GetUID()], p)
 		}
 	}
 	return mistakes
 }
 
-// invalidIngress returns the finding of an Ingress that is not served as written. mistakes must not be empty. shared is
-// the Gateway that the setting ingress-gateway names, or nil.
-func invalidIngress(s *search, key api.Key, ing *networkingv1.Ingress, mistakes []ingresses.Problem, shared *gateways.Gateway) *Finding {
+// invalidIngress returns the finding of an Ingress that is not served as written. mistakes must not be empty.
+func invalidIngress(s *search, key api.Key, ing *networkingv1.Ingress, mistakes []ingresses.Problem, e ingresses.Entrance) *Finding {
 	f := &Finding{
 		Key:    key,
 		Aspect: aspectConfig,
@@ -93,10 +123,13 @@ func invalidIngress(s *search, key api.Key, ing *networkingv1.Ingress, mistakes 
 			f.Critical = true
 			f.Advice = "Unless the host's owner shares it, choose another"
 		case ingresses.ReasonGatewayMissing:
-			if shared == nil {
+			switch {
+			case e.Gateway == nil && e.Class == nil:
 				f.suggest("Create that Gateway, or name another", settingRemedy(s, "ingress-gateway", remedy.Format("NAMESPACE/NAME")))
-			} else {
-				f.suggest("Correct the Gateway", editRemedy(s, gatewayKey(shared)))
+			case e.Gateway == nil || e.Gateway.Class != nil:
+				f.suggest("Create what is missing, or correct the class", editRemedy(s, keyOf(view.Classes, "", e.Class.Name)))
+			default:
+				f.suggest("Correct the Gateway", editRemedy(s, e.Gateway.Key()))
 			}
 		case ingresses.ReasonCanaryAlone:
 			f.Advice = "To promote it, give it the tls and the protections that the main Ingress had. Then"

@@ -55,6 +55,7 @@ var rules = []func(*search){
 	checkDeletions,
 	checkBackups,
 	checkReceivers,
+	checkIgnored,
 	speakCompose,
 	redirectRemedies,
 }
@@ -62,7 +63,7 @@ var rules = []func(*search){
 // Examines reports whether a rule looks at the objects of a resource. A stuck deletion is noticed for all.
 func Examines(resource string) bool {
 	switch resource {
-	case Members, Directories, nodes, pods, volumeClaims, services, view.Ingresses, autoscalers, migrations,
+	case Members, Directories, nodes, pods, volumeClaims, services, view.Ingresses, view.Classes, autoscalers, migrations,
 		deployments, replicaSets, replicationControllers, statefulSets, daemonSets, jobs, cronJobs,
 		apiServices, mutatingWebhooks, validatingWebhooks:
 		return true

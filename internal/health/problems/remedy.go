@@ -81,6 +81,7 @@ var shortNames = map[string]string{
 	autoscalers:            "hpa",
 	migrations:             "storageversionmigration",
 	view.Ingresses:         "ingress",
+	view.Classes:           "ingressclass",
 }
 
 // doubled returns twice a number of bytes, in the same notation.

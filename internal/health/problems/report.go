@@ -25,6 +25,8 @@ type Report struct {
 	Unready map[string]Failure
 	// of has the findings by object.
 	of map[api.Key][]*Finding
+	// ignored has the Warnings by object.
+	ignored map[api.Key][]*Finding
 	// restores has the requests of the remedies that begin a restore, by their commands.
 	restores map[string]Restore
 }

@@ -88,6 +88,7 @@ func newSearch(snap *store.Snapshot, observed Observations, now time.Time) *sear
 			Unready:      map[string]Failure{},
 			restores:     map[string]Restore{},
 			of:           map[api.Key][]*Finding{},
+			ignored:      map[api.Key][]*Finding{},
 		},
 		snap:      snap,
 		now:       now,

@@ -214,8 +214,13 @@ func (s *Store) loop(ctx context.Context, changed wake.Signal, pass func(context
 
 // GetCertificate is the function of that name in tls.Config, for the hosts of Ingresses.
 func (s *Store) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	return s.ClassCertificate("", hello)
+}
+
+// ClassCertificate is like GetCertificate, for the hosts with a routing.Port.ClassPrefix.
+func (s *Store) ClassCertificate(prefix string, hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	cfg, w := s.current()
-	host := cfg.CertificateHost(serverName(hello))
+	host := cfg.CertificateHost(prefix, serverName(hello))
 	if host == nil {
 		return s.selfSigned()
 	}

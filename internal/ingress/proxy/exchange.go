@@ -46,7 +46,7 @@ func (x *exchange) findRoute(socket *portID) bool {
 		return false
 	}
 	if x.sel.listener == nil {
-		x.sel.site = x.sel.table.site(x.req.host)
+		x.sel.site = x.sel.table.site(x.sel.classPrefix(), x.req.host)
 	}
 	var err error
 	if x.sel.route, err = x.sel.routeOf(x.req.path); err != nil {

@@ -47,6 +47,10 @@ func (g *gatewaySide) ListenerCertificate(_ uint16, l *routing.Listener, _ *tls.
 	return g.fallback, nil
 }
 
+func (g *gatewaySide) ClassCertificate(prefix string, _ *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	return g.KeyPair(prefix), nil
+}
+
 func (g *gatewaySide) KeyPair(key string) *tls.Certificate {
 	stored, _ := g.keyPairs.Load(key)
 	certificate, _ := stored.(*tls.Certificate)

@@ -30,11 +30,11 @@ func TestRegularExpressionsHaveALimit(t *testing.T) {
 		host, path string
 		want       error
 	}{{"victim", long, nil}, {"many", long, nil}, {"other", "/a", nil}, {"other", long, errTooCostly}} {
-		r, err := table.site(c.host).route(urlpath.Path{Decoded: c.path})
+		r, err := table.site("", c.host).route(urlpath.Path{Decoded: c.path})
 		equal(t, c.host, err, c.want)
 		equal(t, c.host+" has a route", r != nil, c.want == nil)
 	}
-	_, err := table.site("other").route(urlpath.Path{Decoded: "/a", Readings: []string{long}})
+	_, err := table.site("", "other").route(urlpath.Path{Decoded: "/a", Readings: []string{long}})
 	equal(t, "another reading", err, errTooCostly)
 
 	c := newCanary(&routing.Canary{Header: "H", HeaderPattern: costly})

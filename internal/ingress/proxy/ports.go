@@ -77,7 +77,7 @@ func newPort(podPort uint16, spec *routing.Port, old *port) *port {
 func kindOf(spec *routing.Port) portKind {
 	if len(spec.Listeners) == 0 {
 		switch {
-		case !spec.Ingresses:
+		case !spec.ServesIngresses():
 			return unusedPort
 		case spec.Number == 443:
 			return tlsPort
@@ -105,11 +105,11 @@ func (t *table) port(id portID) *port {
 // listener does.
 func (t *table) owner(p *port, name string) (l *listener, ingresses bool) {
 	l = p.listenerFor(name)
-	if !p.Ingresses {
+	if !p.ServesIngresses() {
 		return l, false
 	}
 	rank := noHost
-	if h := t.routed.first(name); h != nil { // or any namespace's catch-all Ingress would get the host on the other port
+	if h := t.routed[p.gateway].first(name); h != nil { // or any namespace's catch-all Ingress would get the host on the other port
 		rank = rankOf(h.name)
 	}
 	if l == nil && rank == noHost {
@@ -121,7 +121,7 @@ func (t *table) owner(p *port, name string) (l *listener, ingresses bool) {
 			break
 		}
 	}
-	for _, h := range t.site(name) {
+	for _, h := range t.site(p.ClassPrefix, name) {
 		if h != nil && rankOf(h.name) >= rank {
 			return nil, true
 		}
@@ -201,6 +201,7 @@ func (m byName[T]) first(name string) (found *T) {
 // Certificates provides the certificates of Gateways.
 type Certificates interface {
 	ListenerCertificate(podPort uint16, l *routing.Listener, hello *tls.ClientHelloInfo) (*tls.Certificate, error)
+	ClassCertificate(prefix string, hello *tls.ClientHelloInfo) (*tls.Certificate, error)
 	// KeyPair returns nil if the key pair is missing or invalid.
 	KeyPair(key string) *tls.Certificate
 }

@@ -34,11 +34,19 @@ func (s *selection) routeOf(path urlpath.Path) (*route, error) {
 	return m.route(path)
 }
 
+// classPrefix returns the start of the keys of the Ingresses' hosts that the request can reach.
+func (s *selection) classPrefix() string {
+	if s.gateway == nil {
+		return ""
+	}
+	return s.gateway.ClassPrefix
+}
+
 // isMisdirected lets HTTP/1 ask for another host than TLS did: browsers never do that, but proxies in front of us may.
 func (s *selection) isMisdirected() bool {
 	name, overTLS := server.ServerName(s.req.in)
 	mayComeFromBrowser := s.req.in.ProtoMajor == 2 || name == s.req.host
-	return overTLS && mayComeFromBrowser && s.table.isMisdirected(name, s.req.host, s.route)
+	return overTLS && mayComeFromBrowser && s.table.isMisdirected(s.classPrefix(), name, s.req.host, s.route)
 }
 
 // fitsServerName reports whether the connection's handshake was for a listener, or for the Ingresses if l is nil.

@@ -133,6 +133,11 @@ func (p *Proxy) serverConfig(port *port, l *routing.Listener) *tls.Config {
 		return config.(*tls.Config)
 	}
 	config := &tls.Config{GetCertificate: p.ingressCertificate}
+	if prefix := port.ClassPrefix; prefix != "" {
+		config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+			return p.certificates.ClassCertificate(prefix, hello)
+		}
+	}
 	if l != nil {
 		podPort := port.id.podPort // the configuration outlives port and its hosts
 		config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
@@ -148,7 +153,7 @@ func (p *Proxy) serverConfig(port *port, l *routing.Listener) *tls.Config {
 }
 
 func (p *Proxy) ingressCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	if _, onListener := routing.HostOf(hello.ServerName); onListener {
+	if strings.Contains(hello.ServerName, "/") { // it could be the key of another port's host
 		return nil, errors.New("malformed server name")
 	}
 	return p.getCertificate(hello)

@@ -430,3 +430,24 @@ func TestListenerGetsNoNameThatItsFilterRefuses(t *testing.T) {
 		equal(t, fmt.Sprint(c), resultAt(b.clientAt(c.port, true, nil), "https://"+c.serverName, c.host), c.want)
 	}
 }
+
+func TestPortOfAClassServesOnlyItsIngresses(t *testing.T) {
+	b := newBed(t)
+	prefix := routing.ClassPrefix("inside")
+	b.gateways.keyPairs.Store(prefix, issue(t, nil, "inside"))
+	p := b.plan()
+	p.port(1, "inside", 443).ClassPrefix = prefix
+	p.port(2, "outside", 443).Ingresses = true
+	for key, page := range map[string]string{prefix + "both.test": "in", prefix + "*.lan": "in", "both.test": "out", "www.test": "out"} {
+		p.Hosts[key] = &routing.Host{Namespaces: []string{""}, Default: &routing.Route{Target: b.echo(page)}}
+	}
+	p.apply()
+	for name, want := range map[string][2]string{"both.test": {"in", "out"}, "nas.lan": {"in", "404"}, "www.test": {"404", "out"}} {
+		for i := range uint16(2) {
+			b.client = b.clientAt(i+1, true, nil)
+			a := b.get("https://" + name)
+			equal(t, name, a.result(), want[i])
+			equal(t, name+" has the class's certificate", a.TLS.PeerCertificates[0].Subject.CommonName == "inside", i == 0)
+		}
+	}
+}

@@ -23,7 +23,7 @@ type table struct {
 	backends  map[string]*backend
 	endpoints map[destination]*endpoint // backends share them
 	ports     map[uint16]*port
-	routed    byName[host] // the hosts on all ports of the Gateway that also serves the Ingresses, except AnyHost
+	routed    map[string]byName[host] // the hosts on all ports of each Gateway that also serves Ingresses, except AnyHost
 	gateways  map[routing.Source]bool
 	policies  map[*routing.BackendTLS]bool
 	metrics   map[routeLabels]*routeMetrics // routes with the same labels share them
@@ -61,7 +61,7 @@ func newTable(cfg routing.Config, old *table) *table {
 		backends:  make(map[string]*backend, len(cfg.Backends)),
 		endpoints: make(map[destination]*endpoint, len(old.endpoints)),
 		ports:     make(map[uint16]*port, len(cfg.Ports)),
-		routed:    byName[host]{},
+		routed:    map[string]byName[host]{},
 		gateways:  map[routing.Source]bool{},
 		policies:  map[*routing.BackendTLS]bool{},
 		metrics:   make(map[routeLabels]*routeMetrics, len(old.metrics)),
@@ -97,13 +97,12 @@ func (t *table) addHosts(old *table) {
 		hosts   byName[host]
 	}
 	places := map[string]place{} // by the start of the hosts' keys
-	var shared string            // the Gateway that also serves the Ingresses
 	for podPort, spec := range t.config.Ports {
 		p := newPort(podPort, spec, old.ports[podPort])
 		t.ports[podPort] = p
 		t.gateways[spec.Gateway] = true
-		if spec.Ingresses {
-			shared = p.gateway
+		if spec.ServesIngresses() {
+			t.routed[p.gateway] = byName[host]{}
 		}
 		for _, l := range p.listeners {
 			places[routing.HostKey(podPort, l.Hostname, "")] = place{p.gateway, l.hosts}
@@ -125,8 +124,8 @@ func (t *table) addHosts(old *table) {
 		t.hosts[key] = h
 		if onListener {
 			at.hosts.add(name, h)
-			if at.gateway == shared && name != routing.AnyHost {
-				t.routed.add(name, h)
+			if routed := t.routed[at.gateway]; routed != nil && name != routing.AnyHost {
+				routed.add(name, h)
 			}
 		}
 	}
@@ -237,16 +236,16 @@ func (r *route) matches(path string, m *meter) bool {
 // site has the hosts that apply to a name: the name's own, its wildcard and AnyHost. Each may be nil.
 type site [3]*host
 
-func (t *table) site(name string) site {
-	s := site{2: t.hosts[routing.AnyHost]}
+func (t *table) site(prefix, name string) site {
+	s := site{2: t.hosts[prefix+routing.AnyHost]}
 	if name != routing.AnyHost {
-		s[0] = t.hosts[name]
+		s[0] = t.hosts[prefix+name]
 	}
 	if s[0] == nil && routing.IsReserved(name) {
 		return site{}
 	}
 	if wildcard := routing.WildcardOf(name); wildcard != "" {
-		s[1] = t.hosts[wildcard]
+		s[1] = t.hosts[prefix+wildcard]
 	}
 	return s
 }
@@ -358,8 +357,8 @@ func (s site) match(path string, m *meter) *route {
 // isMisdirected reports whether a request for a host came under a certificate that vouches for the host, although neither
 // the host nor the route's namespace may use it. A browser sends such requests over an open HTTP/2 connection to another
 // host, and the certificate of routing.AnyHost is served for the routes of all namespaces.
-func (t *table) isMisdirected(serverName, host string, r *route) bool {
-	key, pair := t.keyPair(serverName)
+func (t *table) isMisdirected(prefix, serverName, host string, r *route) bool {
+	key, pair := t.keyPair(prefix, serverName)
 	if pair == nil || !pair.Covers(host) { // no Secret's certificate vouches for the host
 		return false
 	}
@@ -367,16 +366,16 @@ func (t *table) isMisdirected(serverName, host string, r *route) bool {
 	if routeMayUseIt {
 		return false
 	}
-	if t.config.CertificateHost(host) == t.config.Hosts[routing.AnyHost] {
+	if t.config.CertificateHost(prefix, host) == t.config.Hosts[prefix+routing.AnyHost] {
 		return true
 	}
-	_, own := t.keyPair(host)
+	_, own := t.keyPair(prefix, host)
 	return own == nil || own.Certificate != pair.Certificate
 }
 
 // keyPair returns the Secret's certificate that is served for a name, or nil.
-func (t *table) keyPair(name string) (key string, pair *routing.KeyPair) {
-	h := t.config.CertificateHost(name)
+func (t *table) keyPair(prefix, name string) (key string, pair *routing.KeyPair) {
+	h := t.config.CertificateHost(prefix, name)
 	if h == nil {
 		return "", nil
 	}

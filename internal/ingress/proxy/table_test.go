@@ -123,7 +123,7 @@ func FuzzMatch(f *testing.F) {
 		{Match: routing.Regexp, Path: "/files(.*)", Rewrite: "/static/$1"},
 		{Match: routing.Prefix, Path: "/"},
 	}
-	site := newTable(routing.Config{Hosts: map[string]*routing.Host{"": {Routes: routes}}}, &table{}).site("a.test")
+	site := newTable(routing.Config{Hosts: map[string]*routing.Host{"": {Routes: routes}}}, &table{}).site("", "a.test")
 	parameters := regexp.MustCompile(`;[^/]*`)
 	authority := regexp.MustCompile(`^//+[^/]*`)
 	steps := []func(string) string{

@@ -38,7 +38,7 @@ func newRecords(c routing.Config) *records {
 	r := &records{origin: c.Options.Zone + ".", names: map[string]*host{}}
 	ingress := &host{addresses: c.Options.Addresses}
 	for key := range c.Hosts {
-		if _, onListener := routing.HostOf(key); !onListener {
+		if name, _ := routing.HostOf(key); name == key { // the other hosts are in Names
 			r.add(key+".", ingress)
 		}
 	}

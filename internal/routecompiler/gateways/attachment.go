@@ -37,6 +37,7 @@ type Route struct {
 	Excess bool
 	// Protection is the name of another implementation's policy for the route, or empty.
 	Protection string
+	Requirement
 	// Outcome is set by the Model's user.
 	Outcome
 	services []gatewayv1.ParentReference // the parents of a mesh
@@ -74,6 +75,7 @@ func (m *Model) readRoutes() {
 	for _, k := range routeKinds {
 		for _, obj := range m.objects.Custom(k.resource) {
 			r := &Route{Object: obj, Source: sourceOf(k.kind, obj), Spec: &routes.Spec{}}
+			r.Required = len(Requirements(obj)) > 0
 			r.checked = m.cache.statusChecks.Get(obj, func() *statusCheck { return &statusCheck{} })
 			if m.classes.hasOwn() { // otherwise, only an old status is of interest
 				r.Spec = m.cache.routeSpecs.GetForSpec(obj, func() *routes.Spec {

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"strings"
 
+	networkingv1 "k8s.io/api/networking/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -47,6 +48,16 @@ type Gateway struct {
 	// Unchanged marks a Gateway that has turned invalid. It serves nothing, but keeps its Service and its address: the other
 	// fields repeat what that Service has.
 	Unchanged bool
+	// Class is set if the Gateway is not stored, and only stands for an IngressClass with an address of its own.
+	Class *networkingv1.IngressClass
+}
+
+// Key returns the key of the Gateway, or of its Class.
+func (g *Gateway) Key() api.Key {
+	if g.Class != nil {
+		return api.Key{Resource: IngressClasses, Name: g.Class.Name}
+	}
+	return api.Key{Resource: Gateways, Namespace: g.Namespace, Name: g.Name}
 }
 
 // ServiceName returns the name of a Gateway's LoadBalancer Service in routing.Namespace. The name depends on the UID, so a

@@ -57,6 +57,7 @@ type Listener struct {
 	Managed  bool
 	// Protection is the name of another implementation's policy for the listener, or empty.
 	Protection string
+	Requirement
 
 	port    int32
 	kinds   []string
@@ -83,6 +84,14 @@ func (l *Listener) UsesTLS() bool { return l.EndsTLS() || l.Protocol == routing.
 
 func refuse[R ~string](l *Listener, reason R, fault, remedy string) {
 	l.refusal = cmp.Or(l.refusal, routes.Faultf(reason, "listener %s: %s, so it serves nothing; %s", l.Name, fault, remedy))
+}
+
+// ListenerNames returns the names in the spec of a Gateway or a ListenerSet.
+func ListenerNames(obj *api.Dynamic) (names []string) {
+	for _, l := range member[[]any](obj.Content["spec"], "listeners") {
+		names = append(names, member[string](l, "name"))
+	}
+	return names
 }
 
 // CompareHostnames orders host names by how specific they are, the most specific first.
@@ -178,7 +187,9 @@ func (m *Model) addListeners(p *parent, list []gatewayv1.Listener) {
 	for i := range list {
 		p.listeners = append(p.listeners, m.listener(p, &list[i]))
 	}
+	required := Requirements(p.object)
 	for _, l := range p.listeners {
+		l.Required = slices.Contains(required, l.Name)
 		if l.Protocol != "" {
 			m.place(l)
 		}

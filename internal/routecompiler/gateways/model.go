@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -65,6 +66,8 @@ type Environment struct {
 	Enabled bool
 	// Owners has the recorded namespace of each exact host name.
 	Owners map[string]string
+	// AddressedClasses has the IngressClasses that have an address of their own.
+	AddressedClasses []*networkingv1.IngressClass
 	// KeyPairFault returns "" if a Secret has a certificate and its key. Otherwise it continues a sentence that begins
 	// with the Secret.
 	KeyPairFault func(secret api.Key) string
@@ -77,6 +80,8 @@ type Model struct {
 	Gateways []*Resolved
 	Routes   []*Route
 	Problems []Problem
+	// OfClasses has a Gateway for each of the AddressedClasses.
+	OfClasses []*Resolved
 
 	cache       *Resolver
 	objects     Objects
@@ -131,7 +136,7 @@ func (r *Resolver) Resolve(objects Objects, env Environment) *Model {
 		r.bundles.Sweep()
 	}()
 	m := &Model{cache: r, objects: objects, env: env, parents: map[api.Key]*parent{}}
-	m.problems = problemLog{reported: map[*api.Dynamic][]routes.Fault{}}
+	m.problems = problemLog{reported: map[api.Object][]routes.Fault{}}
 	m.references = references{objects: objects, env: env, specs: &r.grantSpecs, bundles: &r.bundles}
 	m.policies = policySet{objects: objects, specs: &r.policySpecs, references: &m.references, problems: &m.problems}
 	m.classes.read(objects, &m.problems)
@@ -140,14 +145,18 @@ func (r *Resolver) Resolve(objects Objects, env Environment) *Model {
 		m.readProtections()
 		m.readGateways()
 		m.readSets()
-		m.readServices()
 	}
+	m.readIngressClasses()
+	m.readServices()
 	m.policies.read(len(m.Gateways) > 0)
 	m.readRoutes()
 	m.policies.link(m.Gateways, m.Routes)
 	m.Problems = m.problems.list
 	return m
 }
+
+// AllGateways returns Gateways and OfClasses.
+func (m *Model) AllGateways() []*Resolved { return slices.Concat(m.Gateways, m.OfClasses) }
 
 func (m *Model) readProtections() {
 	m.protections = protections.Set{}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/utils/ptr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -42,8 +41,7 @@ func Serves(namespace string, route *routes.Spec, lookup func(api.Key) api.Objec
 		if !ok {
 			return ""
 		}
-		value, _, _ := unstructured.NestedString(obj.Content, append([]string{"spec"}, path...)...) // empty if it is no text
-		return value
+		return textAt(obj, append([]string{"spec"}, path...)...)
 	}
 	return slices.ContainsFunc(route.Parents, func(ref gatewayv1.ParentReference) bool {
 		key, ok := ParentKey(ref, namespace)

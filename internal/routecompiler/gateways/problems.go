@@ -15,7 +15,7 @@ const maxProblems = 20
 
 // Problem is a part of an object that is not served as written.
 type Problem struct {
-	Object *api.Dynamic
+	Object api.Object
 	routes.Fault
 	// Outage means that requests fail because of the problem.
 	Outage bool
@@ -24,11 +24,11 @@ type Problem struct {
 // problemLog collects the Problems of one call of Resolve.
 type problemLog struct {
 	list     []Problem
-	reported map[*api.Dynamic][]routes.Fault
+	reported map[api.Object][]routes.Fault
 }
 
 // report records a fault, if it exists.
-func (l *problemLog) report(obj *api.Dynamic, f routes.Fault, outage bool) {
+func (l *problemLog) report(obj api.Object, f routes.Fault, outage bool) {
 	if list := l.reported[obj]; f.Exists() && len(list) < maxProblems && !slices.Contains(list, f) {
 		l.reported[obj] = append(list, f)
 		l.list = append(l.list, Problem{obj, f, outage})

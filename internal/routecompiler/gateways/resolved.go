@@ -13,19 +13,15 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/routecompiler/gateways/protections"
+	"github.com/wherry-project/wherry/internal/api/support"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
-// addressAnnotations lists the annotations by which the users of other load balancers fix an address.
-var addressAnnotations = []string{"metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs", "lbipam.cilium.io/ips",
-	"io.cilium/lb-ipam-ips", "kube-vip.io/loadbalancerIPs"}
-
 // Resolved is a Gateway of one of Wherry's classes, with its listeners and the state of its Service.
 type Resolved struct {
 	Gateway
-	Object *api.Dynamic
+	Object *api.Dynamic // nil if Class is set
 	Source routing.Source
 	// NeedsService means that the Gateway is valid, or keeps the Service from when it was valid.
 	NeedsService bool
@@ -57,14 +53,10 @@ type Socket struct {
 	Validation *routing.ClientValidation
 }
 
-// Key returns the Gateway's key.
-func (g *Resolved) Key() api.Key {
-	return api.Key{Resource: Gateways, Namespace: g.Namespace, Name: g.Name}
-}
-
 func (g *Resolved) invalid() routes.Fault { return cmp.Or(g.refusal, g.unusable) }
 
 func (m *Model) readGateways() {
+	own, foreign := m.classParameters()
 	for _, obj := range oldestFirst(m.objects, Gateways) {
 		d := specOf(&m.cache.gatewaySpecs, obj)
 		key := api.Key{Resource: Gateways, Namespace: obj.Namespace, Name: obj.Name}
@@ -82,7 +74,7 @@ func (m *Model) readGateways() {
 		}
 		m.parents[key] = g.own
 		g.refusal = cmp.Or(notUnderstood(gatewayv1.GatewayReasonInvalid, d.err), g.readAddresses(), g.readSourceRanges())
-		g.refusal = cmp.Or(g.refusal, m.checkParameters(g))
+		g.refusal = cmp.Or(g.refusal, m.checkParameters(g, append([]parameters{own[string(d.spec.GatewayClassName)]}, foreign...)))
 		m.problems.report(obj, g.invalid(), true)
 		m.readBackendKeyPair(g)
 		m.addListeners(g.own, d.spec.Listeners)
@@ -127,9 +119,12 @@ func (g *Resolved) readAddresses() routes.Fault {
 			list = append(list, a.Value)
 		}
 	}
-	if key, value := g.annotation(addressAnnotations...); key != "" && len(list) == 0 {
+	if key, value := g.annotation(support.AddressAnnotations...); key != "" && len(list) == 0 {
 		field = "annotation " + key
-		list = strings.Split(value, ",")
+		list = support.SplitAddresses(value)
+		if len(list) == 0 { // as from a template's unset variable; it must not mean any address
+			list = []string{value}
+		}
 	}
 	for _, text := range list {
 		a, err := netip.ParseAddr(strings.TrimSpace(text))
@@ -149,6 +144,15 @@ func (g *Resolved) readAddresses() routes.Fault {
 	return routes.Fault{}
 }
 
+// NamedAddresses returns the fixed addresses of a Gateway, also if it is invalid or of another controller's class.
+func NamedAddresses(obj *api.Dynamic) []netip.Addr {
+	g := &Resolved{Gateway: Gateway{Gateway: &gatewayv1.Gateway{ObjectMeta: obj.ObjectMeta}}}
+	// Resolve reports the faults. The addresses that can be read count all the same.
+	_ = routes.Decode(obj.Content["spec"], &g.Spec)
+	g.readAddresses()
+	return g.Addresses
+}
+
 func (g *Resolved) readSourceRanges() routes.Fault {
 	key, value := g.annotation(corev1.AnnotationLoadBalancerSourceRangesKey)
 	if key == "" {
@@ -166,50 +170,6 @@ func (g *Resolved) readSourceRanges() routes.Fault {
 	return routes.Fault{}
 }
 
-// checkParameters accepts a Gateway with another implementation's parameters, unless they keep clients out. The standard
-// demands that a Gateway with parameters of an unknown kind is refused.
-func (m *Model) checkParameters(g *Resolved) routes.Fault {
-	if g.Spec.Infrastructure == nil || g.Spec.Infrastructure.ParametersRef == nil {
-		return routes.Fault{}
-	}
-	ref := g.Spec.Infrastructure.ParametersRef
-	content, known := m.parameters(g.Namespace, ref)
-	switch {
-	case !known:
-		return routes.Faultf(gatewayv1.GatewayReasonInvalidParameters, "spec.infrastructure.parametersRef has the unknown kind %s, "+
-			"so nothing is served; remove it, since Wherry has no parameters", ref.Kind)
-	case len(g.SourceRanges) == 0 && protections.LimitsClients(content):
-		return routes.Faultf(gatewayv1.GatewayReasonInvalidParameters, "the %s %s admits only some clients and is not applied, "+
-			"so nothing is served; list their networks in the annotation %s of spec.infrastructure",
-			ref.Kind, ref.Name, corev1.AnnotationLoadBalancerSourceRangesKey)
-	}
-	m.problems.report(g.Object, routes.Faultf(ReasonIgnored, "spec.infrastructure.parametersRef is ignored, since Wherry has no "+
-		"parameters; remove it, and put a fixed address into spec.addresses"), false)
-	return routes.Fault{}
-}
-
-// parameters returns the content of another implementation's parameters, or nil, and whether their kind is known.
-func (m *Model) parameters(namespace string, ref *gatewayv1.LocalParametersReference) (content any, known bool) {
-	if ref.Group == "" && ref.Kind == "ConfigMap" {
-		if obj, ok := m.objects.Lookup(api.Key{Resource: "configmaps", Namespace: namespace, Name: ref.Name}).(*corev1.ConfigMap); ok {
-			return obj.Data, true
-		}
-		return nil, true
-	}
-	for _, k := range protections.Parameters {
-		if k.Group != string(ref.Group) || k.Kind != string(ref.Kind) {
-			continue
-		}
-		for _, obj := range m.objects.Custom(k.Resource) {
-			if obj.Namespace == namespace && obj.Name == ref.Name {
-				return obj.Content["spec"], true
-			}
-		}
-		return nil, true
-	}
-	return nil, false
-}
-
 func (m *Model) readBackendKeyPair(g *Resolved) {
 	if t := g.Spec.TLS; t != nil && t.Backend != nil && t.Backend.ClientCertificateRef != nil {
 		g.BackendKeyPair, g.unresolved = m.references.keyPair(g.own, *t.Backend.ClientCertificateRef,
@@ -221,7 +181,7 @@ func (m *Model) readBackendKeyPair(g *Resolved) {
 // readServices completes the Gateways, whose listeners are all known, by their Services.
 func (m *Model) readServices() {
 	users := map[uint16]int{} // by pod port
-	for _, g := range m.Gateways {
+	for _, g := range m.AllGateways() {
 		if len(g.Sockets) == 0 {
 			g.refusal = cmp.Or(g.refusal, routes.Faultf(gatewayv1.GatewayReasonListenersNotValid, "no listener is valid"))
 		}
@@ -244,7 +204,7 @@ func (m *Model) readServices() {
 		}
 		g.NeedsService = true
 		if g.denied {
-			m.problems.report(g.Object, g.pending, true)
+			m.problems.report(g.stored(), g.pending, true)
 		}
 		slices.SortFunc(g.Sockets, func(a, b *Socket) int { return cmp.Compare(a.Number, b.Number) })
 		for _, s := range g.Sockets {
@@ -253,13 +213,13 @@ func (m *Model) readServices() {
 			g.Ports = append(g.Ports, int32(s.Number))
 		}
 	}
-	for _, g := range m.Gateways {
+	for _, g := range m.AllGateways() {
 		for _, s := range g.Sockets {
 			if users[s.PodPort] > 1 {
 				g.pending = routes.Faultf(gatewayv1.GatewayReasonNoResources, "port %d shares its targetPort with another port, so it "+
 					"is not served; delete the Service %s/%s, which is then created anew",
 					s.Number, routing.Namespace, ServiceName(g.Gateway.Gateway))
-				m.problems.report(g.Object, g.pending, true)
+				m.problems.report(g.stored(), g.pending, true)
 				s.PodPort = 0
 			}
 		}
@@ -308,7 +268,7 @@ func (g *Resolved) retainService(svc *corev1.Service, ports []uint16) {
 	for _, port := range ports {
 		g.Ports = append(g.Ports, int32(port))
 	}
-	if key, _ := g.annotation(addressAnnotations...); key != "" || len(g.Spec.Addresses) > 0 {
+	if key, _ := g.annotation(support.AddressAnnotations...); key != "" || len(g.Spec.Addresses) > 0 {
 		g.Addresses = g.Assigned
 	}
 	for _, text := range svc.Spec.LoadBalancerSourceRanges {

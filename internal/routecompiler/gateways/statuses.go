@@ -149,8 +149,8 @@ type statusCause struct {
 
 // statusChange returns the route's next status, if it differs from the stored one.
 func (r *Route) statusChange() []Status {
-	causes := make([]statusCause, 0, 2+len(r.Parents)+len(r.services))
-	causes = append(causes, statusCause{fault: r.Unresolved}, statusCause{fault: r.Partial})
+	causes := make([]statusCause, 0, 3+len(r.Parents)+len(r.services))
+	causes = append(causes, statusCause{fault: r.Unresolved}, statusCause{fault: r.Partial}, statusCause{fault: r.condition(r.Protection)})
 	for _, p := range r.Parents {
 		causes = append(causes, statusCause{p.ref, r.refusalBy(p)})
 	}
@@ -193,7 +193,7 @@ func (r *Route) status(old gatewayv1.RouteStatus) gatewayv1.RouteStatus {
 		if !refusal.Exists() {
 			list = withNegative(list, gatewayv1.RouteConditionPartiallyInvalid, r.Partial)
 		}
-		add(p.ref, list)
+		add(p.ref, withNegative(list, conditionRequired, r.condition(r.Protection)))
 	}
 	for _, ref := range r.services {
 		// A mesh that is installed answers for such a parent.
@@ -323,6 +323,7 @@ func (m *Model) listenerStatus(l *Listener, old []metav1.Condition, attached int
 		positive(gatewayv1.ListenerConditionResolvedRefs, l.unresolved),
 	}, gatewayv1.ListenerConditionConflicted, l.conflict)
 	list = withNegative(list, gatewayv1.ListenerConditionOverlappingTLSConfig, l.overlap())
+	list = withNegative(list, conditionRequired, l.condition(l.Protection))
 	status := gatewayv1.ListenerStatus{Name: gatewayv1.SectionName(l.Name), SupportedKinds: []gatewayv1.RouteGroupKind{},
 		AttachedRoutes: attached, Conditions: conditions(l.Object, old, list)}
 	for _, kind := range l.kinds {

@@ -133,6 +133,9 @@ var supported = map[string]struct {
 
 // appliesToRoute reports whether a supported annotation has an effect on a route of the Gateway API. The others have fields there.
 func appliesToRoute(kind, key string) bool {
+	if isGuardKind(kind) {
+		return appliesToGuard(key)
+	}
 	forAllKinds := []string{shareHosts, nginx + "enable-access-log", nginx + "satisfy"}
 	if strings.HasSuffix(key, "list-source-range") || slices.Contains(forAllKinds, key) {
 		return true

@@ -19,7 +19,7 @@ const (
 	// maxBlocks limits the hosts that the refused routes of a namespace block. Beyond it, all its routes answer 503.
 	maxBlocks = 256
 
-	replacePolicy = "protect the application with annotations on its route, then delete the policy"
+	replacePolicy = "protect the application with annotations on its route or its Gateway, then delete the policy"
 )
 
 // route is a route of the Gateway API during one call of Compile.
@@ -124,15 +124,19 @@ func parseRoute(r *gateways.Route, hosts []string) *ingress {
 	return in
 }
 
+// isProtected reports whether all rules of the route have a protection, or need one.
+func (r *route) isProtected() bool { return r.protected() || r.Protection != "" || r.Required }
+
 // mightRefuse reports whether the route refuses some requests, or might be meant to.
 func (r *route) mightRefuse() bool {
-	return r.protected() || r.Protection != "" || slices.ContainsFunc(r.Spec.Rules, func(rule routes.Rule) bool { return rule.Protects() })
+	return r.isProtected() || slices.ContainsFunc(r.Spec.Rules, func(rule routes.Rule) bool { return rule.Protects() })
 }
 
 // addListenerRoutes adds the routes to the hosts of their listeners. Where routes compete, the older wins.
 func (b *gatewayBuilder) addListenerRoutes() {
 	for _, r := range b.routes {
 		r.Outcome = gateways.Outcome{}
+		r.Replaced = false
 		if len(r.Parents) == 0 {
 			continue
 		}
@@ -168,6 +172,7 @@ func (l *listener) host(name string) *listenerHost {
 
 func (b *gatewayBuilder) addListenerRoute(r *route, shared *routing.Route) {
 	candidates := b.translate(r, shared)
+	var protected, unprotected bool
 	for _, p := range r.places {
 		if !b.owners.servable(r, p) {
 			if p.listener.Guest {
@@ -175,38 +180,50 @@ func (b *gatewayBuilder) addListenerRoute(r *route, shared *routing.Route) {
 			}
 			continue
 		}
-		l := b.listeners[p.listener]
-		closed := b.closedOn(r, p, l)
-		h := l.host(p.host)
-		for _, c := range candidates {
-			c.written = p.written
-			if closed != "" {
-				c.Route = unavailable(c.Route, closed)
-			} else if l.Protocol == routing.ListenerPassthrough {
-				c.Route = withoutVerification(c.Route)
-			}
+		h := b.listeners[p.listener].host(p.host)
+		for _, c := range b.placed(r, p, candidates) {
 			h.candidates = append(h.candidates, c)
+			protected = protected || hasProtection(c.Route)
+			unprotected = unprotected || !hasProtection(c.Route)
 		}
 	}
+	r.Replaced = protected && !unprotected
 }
 
-// closedOn returns the reason for which a route answers 503 on one of its hosts, or "".
-func (b *gatewayBuilder) closedOn(r *route, p place, l *listener) string {
-	switch {
-	case l.protection != "":
-		fault := routes.Faultf(gatewayv1.RouteReasonUnsupportedValue, "%s, so %s there; %s", l.protection, r.outageText(), l.remedy)
+// placed returns the candidates of a route as they are served on one of its hosts.
+func (b *gatewayBuilder) placed(r *route, p place, candidates []candidate) []candidate {
+	guards := b.listeners[p.listener].guards
+	if r.Required {
+		guards = nest([]*guard{formerPolicy("the route")}, guards)
+	}
+	out := make([]candidate, len(candidates))
+	var faults []routes.Fault
+	for i, c := range candidates {
+		var closed closure
+		c.written = p.written
+		c.Route, closed = guarded(c.Route, guards, b.budget)
+		switch {
+		case closed.fault != "":
+			fault := routes.Faultf(gatewayv1.RouteReasonUnsupportedValue, "%s, so %s there; %s",
+				closed.fault, r.outageText(), closed.remedy)
+			faults = append(faults, fault)
+			b.problems.outage(r.ingress, reasonPolicy, "%s", fault.Message)
+		case r.authAtHost && !isExact(p.host):
+			c.Route = unavailable(c.Route, clientChoosesServer)
+			b.problems.outage(r.ingress, reasonInvalid, "%s, so the requests for %s answer 503; name the server in auth-url",
+				clientChoosesServer, describe(p.host))
+		case p.listener.Protocol == routing.ListenerPassthrough:
+			c.Route = withoutVerification(c.Route)
+		}
+		out[i] = c
+	}
+	if len(faults) > 0 && len(faults) == len(out) {
 		if r.Closed == nil {
 			r.Closed = map[*gateways.Listener]routes.Fault{}
 		}
-		r.Closed[p.listener] = fault
-		b.problems.outage(r.ingress, reasonPolicy, "%s", fault.Message)
-		return l.protection
-	case r.authAtHost && !isExact(p.host):
-		b.problems.outage(r.ingress, reasonInvalid, "%s, so the requests for %s answer 503; name the server in auth-url",
-			clientChoosesServer, describe(p.host))
-		return clientChoosesServer
+		r.Closed[p.listener] = faults[0]
 	}
-	return ""
+	return out
 }
 
 // unavailable returns a route that takes the same requests as r, and answers 503.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/settings"
@@ -16,6 +17,8 @@ type inputs struct {
 	objects   Objects
 	settings  settings.Ingress
 	model     *gateways.Model
+	classes   ownClasses
+	entrances []*entrance
 	ingresses []*ingress // the oldest first
 	routes    []*route   // the oldest first
 }
@@ -33,7 +36,7 @@ type build struct {
 	auth         authResolver
 	backends     backendSet
 	certificates certificateSet
-	ingresses    ingressBuilder
+	guards       guardSet
 	gateways     gatewayBuilder
 }
 
@@ -77,19 +80,11 @@ func (c *Compiler) newBuild(in inputs, limit int) *build {
 		problems: &b.problems,
 		byKey:    make(map[string]*routing.KeyPair, c.keyPairs.Len()),
 	}
-	b.ingresses = ingressBuilder{
-		owners:       &b.owners,
-		backends:     &b.backends,
-		certificates: &b.certificates,
-		auth:         &b.auth,
-		budget:       &b.budget,
-		problems:     &b.problems,
-		finished:     b.config.Hosts,
-	}
+	b.guards = guardSet{specs: &c.guards, auth: &b.auth, problems: &b.problems, byObject: map[api.Object]map[string][]*guard{}}
 	b.gateways = gatewayBuilder{
 		model:        in.model,
 		routes:       in.routes,
-		settings:     in.settings,
+		guards:       &b.guards,
 		config:       &b.config,
 		owners:       &b.owners,
 		backends:     &b.backends,
@@ -110,8 +105,11 @@ func (b *build) fill(old map[string]string) map[string]string {
 		claimants = append(claimants, r.ingress)
 	}
 	record := b.owners.assign(claimants, old)
-	b.ingresses.addRoutes(b.in.ingresses)
-	b.gateways.addGateways(b.in.ingresses)
+	for _, e := range b.in.entrances {
+		b.addIngresses(e)
+	}
+	b.gateways.addGateways(b.in.entrances)
+	b.addClassNames()
 	b.config.KeyPairs = b.certificates.byKey
 	return record
 }
@@ -130,7 +128,7 @@ func (in inputs) options(secrets secretReader) routing.Options {
 		o.CAVersion = ca.ResourceVersion
 	}
 	if s.Gateway != "" {
-		if g := ingressGateway(in.model, s); g != nil {
+		if g := in.entrances[0].resolved; g != nil {
 			o.Addresses = g.Assigned
 		}
 	} else if svc := findService(in.objects, routing.Namespace, routing.Name); svc != nil {
@@ -161,7 +159,7 @@ func (b *build) sortedProblems() (out []Problem) {
 	for _, p := range b.in.model.Problems {
 		out = append(out, Problem{p.Object, p.Reason, p.Message, p.Outage})
 	}
-	out = append(out, b.problems.listeners...)
+	out = slices.Concat(out, b.problems.listeners, b.in.classes.sharing(b.in.entrances[0].Ingresses))
 	slices.SortStableFunc(out, func(a, b Problem) int {
 		return cmp.Or(byName(a.Object, b.Object), strings.Compare(a.Reason, b.Reason), strings.Compare(a.Message, b.Message))
 	})

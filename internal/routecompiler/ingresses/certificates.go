@@ -2,7 +2,6 @@ package ingresses
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/settings"
@@ -30,7 +29,7 @@ type certificateFault struct {
 
 // FromCA reports whether the managed certificate for a name comes from the ingress CA, and not from the ACME server.
 func FromCA(o routing.Options, name string) bool {
-	return slices.ContainsFunc(o.CADomains, func(domain string) bool { return name == domain || strings.HasSuffix(name, "."+domain) })
+	return slices.ContainsFunc(o.CADomains, func(domain string) bool { return inDomain(name, domain) })
 }
 
 // certificateSet chooses the certificates of hosts and listeners, and collects their key pairs.

@@ -48,9 +48,8 @@ type Result struct {
 
 	// Gateways has the Gateways that need a Service, the oldest first. It is empty if the setting ingress is false.
 	Gateways []gateways.Gateway
-	// IngressGateway is the element of Gateways that the setting ingress-gateway names, or nil. While the setting is not
-	// empty, ingressd's own Service must not exist.
-	IngressGateway *gateways.Gateway
+	// Entrances divides Served, and has the default entrance first. It is empty if the setting ingress is false.
+	Entrances []Entrance
 	// Attachments has an entry for each route and each of Wherry's Gateways that the route names.
 	Attachments []gateways.Attachment
 	// Statuses returns the statuses of the Gateway API's objects that must be written. It is never nil.
@@ -64,6 +63,7 @@ type Compiler struct {
 	keyPairs           memo.Table[keyPair]
 	authFiles, authMap memo.Table[passwords]
 	services           memo.Table[*serviceOptions]
+	guards             memo.Table[guardSpecs]
 }
 
 // Compile returns what ingressd must serve, and what is wrong with the Ingresses, Gateways and routes.
@@ -74,21 +74,24 @@ func (c *Compiler) Compile(objects Objects) Result {
 		c.authFiles.Sweep()
 		c.authMap.Sweep()
 		c.services.Sweep()
+		c.guards.Sweep()
 	}()
-	in := inputs{objects: objects, settings: settings.Read(objects).Ingress}
+	in := inputs{objects: objects, settings: settings.Read(objects).Ingress, classes: ownOf(objects.Classes())}
 	out := Result{Owners: &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: OwnersKey.Namespace, Name: OwnersKey.Name}}}
 	if record, ok := objects.Lookup(OwnersKey).(*corev1.ConfigMap); ok {
 		out.Owners.Data = record.Data
 	}
 	secrets := c.secrets(objects)
 	in.model = c.resolver.Resolve(objects, gateways.Environment{Enabled: in.settings.Enabled, Owners: out.Owners.Data,
-		KeyPairFault: func(key api.Key) string { return secrets.keyPair(key.Namespace, key.Name, routing.AnyHost).fault }})
+		AddressedClasses: slices.DeleteFunc(slices.Clone(in.classes), func(c *networkingv1.IngressClass) bool { return !hasAddress(c) }),
+		KeyPairFault:     func(key api.Key) string { return secrets.keyPair(key.Namespace, key.Name, routing.AnyHost).fault }})
 	out.Statuses = in.model.Statuses
 	if !in.settings.Enabled {
 		return out // the hosts keep their owners
 	}
 	out.Served = served(objects)
 	in.ingresses = c.readIngresses(out.Served)
+	in.entrances = in.findEntrances()
 	in.routes = c.readRoutes(in.model)
 	b, record := c.buildWithinLimits(in, out.Owners.Data)
 	out.Owners.Data = record
@@ -96,13 +99,13 @@ func (c *Compiler) Compile(objects Objects) Result {
 	out.Problems = b.sortedProblems()
 	out.Connections = b.connections.list
 	out.Attachments = b.gateways.attachments
-	for _, g := range in.model.Gateways {
+	for _, g := range in.model.AllGateways() {
 		if g.NeedsService {
 			out.Gateways = append(out.Gateways, g.Gateway)
 		}
 	}
-	if g := ingressGateway(in.model, in.settings); g != nil {
-		out.IngressGateway = &g.Gateway
+	for _, e := range in.entrances {
+		out.Entrances = append(out.Entrances, e.Entrance)
 	}
 	return out
 }

@@ -35,7 +35,8 @@ func TestGatewayAddresses(t *testing.T) {
 			"!Accepted=InvalidParameters !Programmed=Invalid"},
 		{"infrastructure: {parametersRef: {group: x, kind: Unknown, name: x}}", "", "!Accepted=InvalidParameters !Programmed=Invalid"},
 		{"infrastructure: {parametersRef: {group: '', kind: ConfigMap, name: lan}}", "", "!Accepted=InvalidParameters !Programmed=Invalid"},
-		{"infrastructure: {parametersRef: {group: '', kind: ConfigMap, name: gone}}", "[] []", ""},
+		{"infrastructure: {parametersRef: {group: '', kind: ConfigMap, name: gone}}", "",
+			"!Accepted=InvalidParameters !Programmed=Invalid"},
 		{"frontendValidation: {}", "", "!Accepted=Invalid !Programmed=Invalid"},
 	} {
 		c := newGatewayCluster(t)

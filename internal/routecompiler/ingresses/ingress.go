@@ -20,7 +20,7 @@ const maxSecrets = 8
 // embedded Ingress has only the route's metadata, and must not leave the package.
 type ingress struct {
 	*networkingv1.Ingress
-	// routeKind is empty for an Ingress.
+	// routeKind is empty for an Ingress. For a guard, it is the kind of the annotated object.
 	routeKind string
 	// retains has the hosts of a route, and the names in its spec that no listener accepts. A namespace keeps these too if they
 	// are recorded for it, so that it loses no host while a Gateway is replaced.
@@ -88,8 +88,10 @@ func (in *ingress) outageText() string {
 		return "the Ingress's routes answer 503"
 	case routes.HTTP, routes.GRPC:
 		return "the route's requests answer 503"
+	case routes.TCP, routes.TLS, routes.UDP:
+		return "the route's connections are closed"
 	}
-	return "the route's connections are closed"
+	return "the routes that it protects answer 503"
 }
 
 // readTLS reads spec.tls. named has the hosts of the rules.

@@ -1,13 +1,10 @@
 package ingresses
 
 import (
-	"maps"
-	"slices"
-	"strings"
+	"net/netip"
 
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routing"
-	"github.com/wherry-project/wherry/internal/settings"
 )
 
 // listenerSize covers a listener or a port, without the keys of its certificates.
@@ -16,17 +13,16 @@ const listenerSize = 2 << 10
 // listener is a routing.Listener under construction.
 type listener struct {
 	*routing.Listener
-	port  *routing.Port
-	hosts map[string]*listenerHost
-	// protection says why the listener's routes answer 503, and remedy what to do. Both are empty otherwise.
-	protection, remedy string
+	port   *routing.Port
+	hosts  map[string]*listenerHost
+	guards []*guard
 }
 
 // gatewayBuilder adds the ports of Gateways, the hosts of their listeners and the names of routes to the Config.
 type gatewayBuilder struct {
 	model        *gateways.Model
 	routes       []*route // the oldest first
-	settings     settings.Ingress
+	guards       *guardSet
 	config       *routing.Config
 	owners       *hostOwners
 	backends     *backendSet
@@ -40,29 +36,20 @@ type gatewayBuilder struct {
 	attachments []gateways.Attachment
 }
 
-// ingressGateway returns the Gateway that the setting ingress-gateway names, or nil.
-func ingressGateway(model *gateways.Model, s settings.Ingress) *gateways.Resolved {
-	for _, g := range model.Gateways {
-		if g.NeedsService && s.Gateway == g.Namespace+"/"+g.Name {
-			return g
-		}
-	}
-	return nil
-}
-
 // addGateways adds the Gateways and their routes to a Config that has the Ingresses.
-func (b *gatewayBuilder) addGateways(list []*ingress) {
+func (b *gatewayBuilder) addGateways(entrances []*entrance) {
 	filters := b.filterGuests()
-	for _, g := range b.model.Gateways {
+	for _, g := range b.model.AllGateways() {
 		b.addPorts(g, filters)
 	}
-	b.shareGateway(list)
+	for _, e := range entrances {
+		b.shareGateway(e)
+	}
 	b.addListenerRoutes()
 	b.addNames()
 }
 
 func (b *gatewayBuilder) addPorts(g *gateways.Resolved, filters map[*gateways.Listener]routing.NameFilter) {
-	annotation := protectingAnnotation(g.Annotations)
 	for _, s := range g.Sockets {
 		port := &routing.Port{Gateway: g.Source, Number: s.Number, Addresses: g.Reachable, ClientValidation: s.Validation}
 		if g.BackendKeyPair.Name != "" {
@@ -79,14 +66,7 @@ func (b *gatewayBuilder) addPorts(g *gateways.Resolved, filters map[*gateways.Li
 		}
 		for _, spec := range s.Listeners {
 			l := b.newListener(spec)
-			switch {
-			case spec.Protection != "":
-				l.protection = "the " + spec.Protection + " protects the listener " + spec.Name + " and is not applied"
-				l.remedy = replacePolicy
-			case annotation != "":
-				l.protection = "the Gateway's annotation " + annotation + " is not applied and might protect the application"
-				l.remedy = "annotate the routes, then have it removed from the Gateway"
-			}
+			l.guards = b.guards.ofRoutes(spec)
 			l.port = port
 			l.Names = filters[spec]
 			b.listeners[spec] = l
@@ -100,16 +80,6 @@ func (b *gatewayBuilder) addPorts(g *gateways.Resolved, filters map[*gateways.Li
 		}
 		b.config.Ports[s.PodPort] = port
 	}
-}
-
-// protectingAnnotation returns an annotation of a Gateway that might be meant to refuse requests, or "".
-func protectingAnnotation(annotations map[string]string) string {
-	for _, key := range slices.Sorted(maps.Keys(annotations)) {
-		if lower := strings.ToLower(key); forController.MatchString(lower) && mightProtect(lower, annotations[key]) {
-			return key
-		}
-	}
-	return ""
 }
 
 func (b *gatewayBuilder) newListener(spec *gateways.Listener) *listener {
@@ -145,42 +115,6 @@ func (b *gatewayBuilder) newListener(spec *gateways.Listener) *listener {
 	return l
 }
 
-// shareGateway serves the Ingresses on the ports 80 and 443 of the Gateway that the setting ingress-gateway names.
-func (b *gatewayBuilder) shareGateway(list []*ingress) {
-	if b.settings.Gateway == "" {
-		return
-	}
-	var plain, secure bool
-	g := ingressGateway(b.model, b.settings)
-	if g != nil {
-		for _, s := range g.Sockets {
-			isPlain := s.Number == 80 && s.Listeners[0].Protocol == routing.ListenerHTTP
-			isSecure := s.Number == 443 && s.Listeners[0].UsesTLS()
-			plain = plain || isPlain
-			secure = secure || isSecure
-			if port := b.config.Ports[s.PodPort]; port != nil {
-				port.Ingresses = isPlain || isSecure
-			}
-		}
-	}
-	for _, in := range list {
-		const start = "the setting ingress-gateway names the Gateway %s, which "
-		usesTLS := len(in.Spec.TLS) > 0
-		needsHTTPS := usesTLS || !plain
-		switch {
-		case g == nil || len(g.Sockets) == 0:
-			b.problems.outage(in, ReasonGatewayMissing, start+"is missing, invalid or of another class, so the Ingress is not served; "+
-				"create or correct the Gateway, or clear the setting", b.settings.Gateway)
-		case needsHTTPS && !secure:
-			b.problems.outage(in, ReasonGatewayMissing,
-				start+"has no HTTPS listener on port 443, so the Ingress is not served there; add one", b.settings.Gateway)
-		case !plain:
-			b.problems.record(in, ReasonGatewayMissing, !usesTLS, start+"has no HTTP listener on port 80, so the Ingress is not "+
-				"served there; add one", b.settings.Gateway)
-		}
-	}
-}
-
 // addNames gives each host in the home zone the addresses of its owner's oldest route, unless an Ingress serves the host.
 func (b *gatewayBuilder) addNames() {
 	zone := b.config.Options.Zone
@@ -190,7 +124,7 @@ func (b *gatewayBuilder) addNames() {
 	for _, r := range b.routes {
 		for _, p := range r.places {
 			h := b.owners.hosts[p.host]
-			inZone := p.host == zone || strings.HasSuffix(p.host, "."+zone)
+			inZone := inDomain(p.host, zone)
 			// Only the owner decides where the name leads, or any namespace could divert the host's clients to its own Gateway.
 			ownsHost := p.claimed && b.owners.grant(p.host, r.Namespace, p.listener) == mayResolve
 			if !inZone || !ownsHost {
@@ -200,10 +134,14 @@ func (b *gatewayBuilder) addNames() {
 			if hasAddresses {
 				continue
 			}
-			if b.config.Names == nil {
-				b.config.Names = make(map[string]*routing.ZoneName, len(b.routes))
-			}
-			b.config.Names[p.host] = &routing.ZoneName{Addresses: p.listener.Gateway.Assigned}
+			b.addName(p.host, p.listener.Gateway.Assigned)
 		}
 	}
+}
+
+func (b *gatewayBuilder) addName(name string, addresses []netip.Addr) {
+	if b.config.Names == nil {
+		b.config.Names = make(map[string]*routing.ZoneName, len(b.routes))
+	}
+	b.config.Names[name] = &routing.ZoneName{Addresses: addresses}
 }

@@ -10,11 +10,16 @@ import (
 
 // Problem is a part of an object that is not served as written. Message says what is served instead, and the remedy.
 type Problem struct {
-	// Object is an Ingress, or an *api.Dynamic of the Gateway API.
+	// Object is an Ingress, an IngressClass, or an *api.Dynamic of the Gateway API.
 	Object          api.Object
 	Reason, Message string
 	// Outage means that requests fail because of the problem.
 	Outage bool
+}
+
+// Ignored reports whether the problem is only a field or an annotation without an effect.
+func (p Problem) Ignored() bool {
+	return !p.Outage && (p.Reason == ReasonUnsupported || p.Reason == gateways.ReasonIgnored)
 }
 
 // ReasonUnsupported is the reason of a Problem with an annotation that Wherry does not implement.
@@ -32,8 +37,10 @@ const (
 	ReasonCanaryDown = "CanaryWithoutEndpoints"
 	// ReasonHostShared means that the routes of two namespaces are merged on one host.
 	ReasonHostShared = "HostShared"
-	// ReasonGatewayMissing is for an Ingress that the Gateway of the setting ingress-gateway does not serve.
+	// ReasonGatewayMissing is for an Ingress that the Gateway of its Entrance does not serve.
 	ReasonGatewayMissing = "IngressGatewayMissing"
+	// ReasonClassShared is for an IngressClass that has the addresses of another.
+	ReasonClassShared = "AddressShared"
 )
 
 // The other reasons of Problems.
@@ -77,7 +84,7 @@ func (l *findings) record(reason string, outage bool, format string, args ...any
 // problemLog collects the problems of one build that depend on other objects, or on the limit.
 type problemLog struct {
 	byIngress map[*ingress]findings
-	listeners []Problem // of Gateways and ListenerSets
+	listeners []Problem // of Gateways, ListenerSets and IngressClasses
 }
 
 func (l *problemLog) record(in *ingress, reason string, outage bool, format string, args ...any) {
@@ -95,7 +102,7 @@ func (l *problemLog) add(in *ingress, reason, format string, args ...any) {
 	l.record(in, reason, false, format, args...)
 }
 
-func (l *problemLog) addForListener(obj *api.Dynamic, outage bool, reason, format string, args ...any) {
+func (l *problemLog) addForListener(obj api.Object, outage bool, reason, format string, args ...any) {
 	l.listeners = append(l.listeners, Problem{obj, reason, fmt.Sprintf(format, args...), outage})
 }
 

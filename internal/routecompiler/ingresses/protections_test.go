@@ -43,9 +43,6 @@ func TestRoutesFailClosed(t *testing.T) {
 		{"a missing authentication server", []string{appRoute + `rules: [{` + toWeb + `,
 			filters: [{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: gone, port: 80}}}]}]`},
 			expectation{hosts: "edge:80:/x />500", problems: []string{"HTTPRoute a/app: BackendNotFound!"}}},
-		{"a protecting annotation on the Gateway", []string{plainApp,
-			edge("{name: http, port: 80, protocol: HTTP, "+fromAll+"}", strings.TrimSuffix(allowList, ", "))},
-			expectation{hosts: "edge:80:/x />503", problems: []string{"HTTPRoute a/app: UnsupportedPolicy!"}}},
 	})
 }
 

@@ -163,7 +163,7 @@ func TestRoutesOwnTheirHosts(t *testing.T) {
 	c.apply(edgeText, "Gateway net/second: gatewayClassName: wherry, listeners: [{name: l, port: 80, protocol: HTTP, "+fromAll+"}]",
 		route("a/app", "edge", "/"))
 	expect("a route", "x.home.arpa[192.0.2.1]", false, "")
-	if r := c.compile(); r.IngressGateway.Name != "edge" || fmt.Sprint(r.Config.Options.Addresses) != "[192.0.2.1]" ||
+	if r := c.compile(); r.Entrances[0].Gateway.Name != "edge" || fmt.Sprint(r.Config.Options.Addresses) != "[192.0.2.1]" ||
 		!r.Config.Ports[routing.FirstPodPort+1].Ingresses || r.Config.Ports[routing.FirstPodPort+2].Ingresses {
 		t.Errorf("ingress-gateway: addresses %v, ports %v", r.Config.Options.Addresses, r.Config.Ports)
 	}

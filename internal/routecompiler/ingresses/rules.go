@@ -43,7 +43,7 @@ func (b *gatewayBuilder) translate(r *route, shared *routing.Route) []candidate 
 				continue
 			}
 			effect := "the match is dropped"
-			if r.protected() || r.Protection != "" || rule.Protects() {
+			if r.isProtected() || rule.Protects() {
 				effect = "all requests that it might mean answer 503, since the route is protected"
 				c.Route = unavailable(c.Route, m.Broken)
 				list = append(list, c)

@@ -14,6 +14,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 	"github.com/wherry-project/wherry/internal/routing"
 )
@@ -21,7 +22,7 @@ import (
 // The resources that are not read by name.
 const (
 	Ingresses = "ingresses.networking.k8s.io"
-	Classes   = "ingressclasses.networking.k8s.io"
+	Classes   = gateways.IngressClasses
 	Slices    = "endpointslices.discovery.k8s.io"
 	Policies  = "networkpolicies.networking.k8s.io"
 
@@ -105,11 +106,14 @@ func (r Reads) hasSlice(slice *api.Record) bool {
 	return slice != nil && r[api.Key{Resource: Slices, Namespace: slice.Namespace, Name: slice.Index.Labels[discoveryv1.LabelServiceName]}]
 }
 
-// sameRules reports whether two versions of an Ingress or a custom object have the same spec and annotations.
+// sameRules reports whether two versions of an Ingress or a custom object have the same spec, annotations and requirements.
 func sameRules(codec *api.Codec, before, after *api.Record) bool {
 	a, err1 := codec.Decode(before)
 	b, err2 := codec.Decode(after)
 	if err1 != nil || err2 != nil {
+		return false
+	}
+	if old, ok := a.(*api.Dynamic); ok && !slices.Equal(gateways.Requirements(old), gateways.Requirements(b.(*api.Dynamic))) {
 		return false
 	}
 	sameSpec := before.UID == after.UID && a.GetGeneration() == b.GetGeneration()

@@ -208,6 +208,7 @@ var Parameters = []struct{ Group, Kind, Resource string }{
 	{"gateway.envoyproxy.io", "EnvoyProxy", "envoyproxies.gateway.envoyproxy.io"},
 	{"gateway.kgateway.dev", "GatewayParameters", "gatewayparameters.gateway.kgateway.dev"},
 	{"agentgateway.dev", "AgentgatewayParameters", "agentgatewayparameters.agentgateway.dev"},
+	{"cilium.io", "CiliumGatewayClassConfig", "ciliumgatewayclassconfigs.cilium.io"},
 	{"gateway.nginx.org", "NginxProxy", "nginxproxies.gateway.nginx.org"},
 }
 
@@ -218,4 +219,4 @@ func LimitsClients(parameters any) bool {
 	return err != nil || sourceRanges.Match(data)
 }
 
-var sourceRanges = regexp.MustCompile(`(?i)source-?ranges`)
+var sourceRanges = regexp.MustCompile(`(?i)source-?ranges\b`)

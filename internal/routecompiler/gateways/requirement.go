@@ -1,0 +1,51 @@
+package gateways
+
+import (
+	"slices"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
+)
+
+// conditionRequired is the condition by which a route or a listener records that another implementation's policy has protected
+// it. So deleting the policy, as by uninstalling that implementation, opens nothing.
+const conditionRequired = "ProtectionRequired"
+
+// Requirement says whether a route or a listener still needs a protection in place of a policy.
+type Requirement struct {
+	// Required is what the stored status says.
+	Required bool
+	// Replaced is set by the Model's user when a protection of Wherry's applies. That ends the requirement.
+	Replaced bool
+}
+
+// condition returns the fault for conditionRequired. policy is the name of the present policy, or empty.
+func (r Requirement) condition(policy string) routes.Fault {
+	outstanding := r.Required && !r.Replaced
+	if policy == "" && !outstanding {
+		return routes.Fault{}
+	}
+	return routes.Faultf("UnsupportedPolicy", "another implementation's policy has protected it, so nothing is served without a login "+
+		"or an allow list")
+}
+
+// Requirements returns the names of the listeners whose stored status requires a protection. For a route, it returns "" for each
+// such parent. Nothing else in a status affects what is served.
+func Requirements(obj *api.Dynamic) (names []string) {
+	status := obj.Content["status"]
+	for _, entry := range slices.Concat(member[[]any](status, "listeners"), member[[]any](status, "parents")) {
+		for _, condition := range member[[]any](entry, "conditions") {
+			if member[string](condition, "type") == conditionRequired {
+				names = append(names, member[string](entry, "name"))
+			}
+		}
+	}
+	return names
+}
+
+// member returns a field of a decoded JSON object, or the zero value.
+func member[T any](object any, name string) T {
+	fields, _ := object.(map[string]any)
+	value, _ := fields[name].(T)
+	return value
+}

@@ -1,0 +1,219 @@
+package ingresses
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/wherry-project/wherry/internal/routing"
+)
+
+const (
+	twoListeners = "{name: a, port: 80, protocol: HTTP, " + fromAll + "}, {name: b, port: 81, protocol: HTTP, " + fromAll + "}"
+	singleSignOn = `auth-url: "http://sso"`
+	password     = "auth-type: basic, auth-secret: users"
+)
+
+// protectionSummary describes what each route demands, in the order of the hosts' keys.
+func protectionSummary(cfg routing.Config) string {
+	var out []string
+	for _, key := range slices.Sorted(maps.Keys(cfg.Hosts)) {
+		for _, r := range cfg.Hosts[key].Routes {
+			var words []string
+			if len(r.Allow)+len(r.Deny) > 0 {
+				words = append(words, fmt.Sprintf("%v-%v", r.Allow, r.Deny))
+			}
+			if r.BasicAuth != nil {
+				words = slices.AppendSeq(words, maps.Keys(r.BasicAuth.Users))
+			}
+			if r.ExternalAuth != nil {
+				words = append(words, strings.TrimPrefix(r.ExternalAuth.URL, "http://"))
+			}
+			if r.Unavailable != "" {
+				words = []string{"503"}
+			}
+			out = append(out, cmp.Or(strings.Join(words, "+"), "open"))
+		}
+	}
+	return strings.Join(out, " ")
+}
+
+func (c *cluster) expectProtections(step, want string) {
+	c.Helper()
+	r := c.settle()
+	explained := slices.ContainsFunc(r.Problems, func(p Problem) bool { return p.Outage })
+	if got := protectionSummary(r.Config); got != want || explained != strings.Contains(want, "503") {
+		c.Errorf("%s: the routes demand %q, want %q; problems: %v", step, got, want, r.Problems)
+	}
+}
+
+func annotatedApp(annotations string) string {
+	return strings.Replace(plainApp, onEdge, "annotations: {"+annotations+"}, "+onEdge, 1)
+}
+
+func TestRoutesCannotLiftTheProtectionOfTheirGateway(t *testing.T) {
+	for _, tt := range []struct{ name, gateway, route, want string }{
+		{"a login", singleSignOn, "", "sso sso"},
+		{"one listener", "b.listener.wherry.dev/" + singleSignOn, "", "open sso"},
+		{"the Gateway's own Secret", password, "", "admin admin"},
+		{"the same login twice", singleSignOn, singleSignOn, "sso sso"},
+		{"a further password", singleSignOn, password, "tenant+sso tenant+sso"},
+		{"another server", singleSignOn, `auth-url: "http://yes"`, "503 503"},
+		{"other users", password, password, "503 503"},
+		{"a server that would get the passwords", password, singleSignOn, "503 503"},
+		{"a wider list", "b.listener.wherry.dev/allowlist-source-range: 10.0.0.0/8", "allowlist-source-range: 0.0.0.0/0",
+			"[0.0.0.0/0]-[] [10.0.0.0/8]-[]"},
+		{"disjoint lists", "allowlist-source-range: 10.0.0.0/8", "allowlist-source-range: 11.0.0.0/8", "503 503"},
+		{"deny lists", "b.listener.wherry.dev/denylist-source-range: 10.0.0.0/8", "denylist-source-range: 11.0.0.0/8",
+			"[]-[11.0.0.0/8] []-[11.0.0.0/8 10.0.0.0/8]"},
+		{"an invalid list", "a.listener.wherry.dev/allowlist-source-range: lan", "", "503 open"},
+		{"a missing listener", "c.listener.wherry.dev/" + singleSignOn, "", "503 503"},
+		{"a misspelt prefix", "b.listeners.wherry.io/" + singleSignOn, "", "503 503"},
+		{"a missing Secret", "auth-type: basic, auth-secret: gone", "", "503 503"},
+		{"a server that the route chooses", `auth-url: "http://$host/auth"`, "", "503 503"},
+		{"another controller's annotation", "konghq.com/plugins: auth", "", "503 503"},
+		{"a harmless annotation", "cert-manager.io/issuer: ca", "", "open open"},
+	} {
+		c := newGatewayCluster(t)
+		c.secret("net/users", "auth", "admin:{SHA}2jmj7l5rSw0yVb/vlWAYkK/YBwk=")
+		c.secret("a/users", "auth", "tenant:{SHA}2jmj7l5rSw0yVb/vlWAYkK/YBwk=")
+		c.apply(edge(twoListeners, "annotations: {"+tt.gateway+"}"), annotatedApp(tt.route))
+		c.expectProtections(tt.name, tt.want)
+	}
+}
+
+func TestNoKindEscapesAListenersProtection(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.settings("{ingress-gateway: net/edge}")
+	c.apply(edge(`{name: apps, port: 80, protocol: HTTP, hostname: "*.x"}, {name: portal, port: 80, protocol: HTTP, hostname: sso.x}`,
+		"annotations: {apps.listener.wherry.dev/"+singleSignOn+"}, allowedListeners: {namespaces: {from: All}}"))
+	c.apply("ListenerSet a/own: parentRef: {name: edge, namespace: net}, listeners: [{name: l, port: 80, protocol: HTTP, hostname: a.x}]",
+		"HTTPRoute a/app: parentRefs: [{kind: ListenerSet, name: own}], rules: [{"+toWeb+"}]")
+	c.expectProtections("a more specific listener", "sso")
+	c.drop("HTTPRoute a/app")
+	c.ingress("a/app", "/ web", "b.x/ web", "other/ web", "sso.x/ web")
+	c.expectProtections("an Ingress", "sso sso open open")
+	c.apply(edge(twoListeners, "infrastructure: {annotations: {"+nginx+singleSignOn+"}}"))
+	c.expectProtections("a login in spec.infrastructure", "503 503 503 503")
+	c.remove("a/app")
+	c.apply(edge("{name: ssh, port: 22, protocol: TCP, "+fromAll+"}", "annotations: {"+singleSignOn+"}"),
+		"TCPRoute a/ssh: "+onEdge+", rules: [{"+toWeb+"}]")
+	c.expectProtections("a stream", "503")
+}
+
+func TestDeletingAPolicyOpensNothing(t *testing.T) {
+	for _, tt := range []struct{ policy, target, replacement, closed, replaced string }{
+		{"SecurityPolicy a/p", "kind: HTTPRoute, name: app", annotatedApp(singleSignOn), "503 503", "sso sso"},
+		{"SecurityPolicy net/p", "kind: Gateway, name: edge, sectionName: b",
+			edge(twoListeners, "annotations: {b.listener.wherry.dev/"+singleSignOn+"}"), "open 503", "open sso"},
+	} {
+		c := newGatewayCluster(t)
+		c.apply(edge(twoListeners), plainApp, tt.policy+": oidc: {}, targetRef: {"+tt.target+"}")
+		c.expectProtections(tt.policy, tt.closed)
+		c.drop(tt.policy)
+		c.expectProtections("without "+tt.policy, tt.closed)
+		c.apply(tt.replacement)
+		c.expectProtections("in place of "+tt.policy, tt.replaced)
+		c.apply(edge(twoListeners), plainApp)
+		c.expectProtections("after the replacement was removed", "open open")
+	}
+}
+
+func TestCommonNetworks(t *testing.T) {
+	a := prefixes("10.0.0.0/8,10.1.0.0/16,192.168.1.0/24,172.16.0.0/12,fd00::/8")
+	b := prefixes("192.168.0.0/16,10.2.0.0/16,10.0.0.0/24,172.16.0.0/12,11.0.0.0/8")
+	want := prefixes("10.0.0.0/24,10.2.0.0/16,172.16.0.0/12,192.168.1.0/24")
+	if got := commonNetworks(a, b); !slices.Equal(got, want) || !slices.Equal(commonNetworks(b, a), want) {
+		t.Errorf("got %v, want %v in both orders", got, want)
+	}
+}
+
+func TestParametersOfClassesFailClosed(t *testing.T) {
+	const (
+		ref     = ", parametersRef: {group: gateway.envoyproxy.io, kind: EnvoyProxy, namespace: net, name: p}"
+		own     = "GatewayClass /wherry: controllerName: " + routing.GatewayController + ref
+		former  = "GatewayClass /envoy: controllerName: example.com/envoy" + ref
+		limited = "EnvoyProxy net/p: envoyService: {loadBalancerSourceRanges: [10.0.0.0/8]}"
+		fixed   = "EnvoyProxy net/p: envoyService: {annotations: {lbipam.cilium.io/ips: 10.0.0.1}}"
+		other   = "Gateway net/other: gatewayClassName: envoy"
+		ranges  = "annotations: {service.beta.kubernetes.io/load-balancer-source-ranges: 10.0.0.0/8}"
+	)
+	for _, tt := range []struct {
+		name    string
+		objects []string
+		served  bool
+	}{
+		{"ranges of its class", []string{own, limited}, false},
+		{"ranges of its former class", []string{former, limited}, false},
+		{"only one Gateway has moved", []string{former, limited, other}, false},
+		{"repeated ranges", []string{former, limited, edge(twoListeners, ranges)}, true},
+		{"deleted parameters", []string{former}, false},
+		{"an address", []string{former, fixed}, false},
+		{"a repeated address", []string{former, fixed, edge(twoListeners, "addresses: [{value: 10.0.0.1}]")}, true},
+		{"the address of another controller's Gateway", []string{former, fixed, other}, true},
+		{"harmless parameters", []string{own, former, "EnvoyProxy net/p: logging: {}"}, true},
+	} {
+		c := newGatewayCluster(t)
+		c.apply(tt.objects...)
+		served := len(c.settle().Config.Ports) > 0
+		conditions := c.conditions("Gateway net/edge")
+		if served != tt.served || served == strings.Contains(conditions, "InvalidParameters") {
+			t.Errorf("%s: served is %v, want %v; conditions: %s", tt.name, served, tt.served, conditions)
+		}
+	}
+}
+
+func TestClassesHaveEntrancesOfTheirOwn(t *testing.T) {
+	const (
+		apart  = `@inside/both.lan>a/api @inside/nas.lan>a/api both.lan>a/web`
+		shared = `both.lan>a/web nas.lan>a/api`
+	)
+	for _, tt := range []struct{ name, annotations, hosts, ports, names, protections, reasons string }{
+		{"nothing", "", shared, "", "", "open open", "AddressShared PathConflict"},
+		{"an address", "kube-vip.io/loadbalancerIPs: 10.0.0.9", apart, "ingressclass-inside:80 ingressclass-inside:443",
+			"nas.lan[10.0.0.9]", "open open open", ""},
+		{"a Gateway", "wherry.dev/gateway: net/edge", apart, "edge:80", "nas.lan[192.0.2.1]", "open open open", ""},
+		{"a missing Gateway", "wherry.dev/gateway: edge", apart, "", "nas.lan[]", "open open open", "IngressGatewayMissing"},
+		{"an empty address", "metallb.io/loadBalancerIPs: ''", apart, "", "nas.lan[]", "open open open",
+			"UnsupportedAddress IngressGatewayMissing"},
+		{"a login", nginx + singleSignOn, shared, "", "", "open sso", "PathConflict"},
+	} {
+		c := newGatewayCluster(t)
+		c.settings("{ingress-dns-zone: lan}")
+		for _, name := range []string{"/outside", "/inside"} {
+			spec := networkingv1.IngressClassSpec{Controller: Controller}
+			c.classes = append(c.classes, &networkingv1.IngressClass{ObjectMeta: c.meta(name), Spec: spec})
+		}
+		c.classes[1].Annotations = fromYAML[states](c, "{"+tt.annotations+"}")
+		c.ingress("a/public", "both.lan/ web", "kubernetes.io/ingress.class: outside")
+		c.ingress("a/private", "both.lan/ api", "nas.lan/ api", "kubernetes.io/ingress.class: inside")
+		r := c.settle()
+		var hosts, ports, names, reasons []string
+		for _, key := range slices.Sorted(maps.Keys(r.Config.Hosts)) {
+			hosts = append(hosts, key+">"+strings.TrimSuffix(r.Config.Hosts[key].Routes[0].Backend, ":80"))
+		}
+		for _, podPort := range slices.Sorted(maps.Keys(r.Config.Ports)) {
+			if p := r.Config.Ports[podPort]; p.ClassPrefix == "@inside/" && !p.Ingresses {
+				ports = append(ports, fmt.Sprint(p.Gateway.Name, ":", p.Number))
+			}
+		}
+		for name, n := range r.Config.Names {
+			names = append(names, fmt.Sprint(name, n.Addresses))
+		}
+		for _, p := range r.Problems {
+			reasons = append(reasons, p.Reason)
+		}
+		got := fmt.Sprint(hosts, ports, names, reasons, protectionSummary(r.Config))
+		if want := fmt.Sprintf("[%s] [%s] [%s] [%s]%s", tt.hosts, tt.ports, tt.names, tt.reasons, tt.protections); got != want {
+			t.Errorf("%s:\n got %s\nwant %s", tt.name, got, want)
+		}
+		if advice := ClassAdvice(c.classes[1], c.classes); (len(advice) > 0) != (tt.annotations == "") {
+			t.Errorf("%s: the class's writer is told %q", tt.name, advice)
+		}
+	}
+}
