@@ -22,6 +22,16 @@ await() {
 	done
 }
 
+# answers ADDRESS:PORT
+answers() { curl -sS --max-time 3 -o /dev/null "$1"; }
+
+# closed ADDRESS:PORT
+closed() {
+	answers "$1" || return 0
+	echo "$1 answers"
+	return 1
+}
+
 # The client host is the router, the resolver and the Internet. Like an attacker, it has routes to pods and Services.
 boot_router() {
 	ip address add $internet/32 dev lo

@@ -17,6 +17,8 @@ type row struct {
 	resolver bool
 	// holds must succeed on each node after each check.
 	holds string
+	// routerHolds must succeed on the client host after each check.
+	routerHolds string
 	// changes happen on each node while Wherry runs. A check follows each.
 	changes []change
 }
@@ -32,15 +34,19 @@ func rows() []row {
 	return []row{
 		{name: "nothing"},
 		{
-			name:      "second address",
-			node:      "ip address add 10.99.7.$N/15 dev eth0",
-			addresses: []string{"10.99.7.$N"},
+			name:        "second address",
+			router:      "ip address add 203.0.113.9/24 dev eth0",
+			node:        "ip address add 203.0.113.$N/24 dev eth0; ip address add 10.99.7.$N/15 dev eth0",
+			routerHolds: "await answers 203.0.113.1:82; closed 203.0.113.1:30001; closed 203.0.113.1:80", // only host ports are public
+			addresses:   []string{"10.99.7.$N"},
 		},
 		{
 			name:      "second network",
 			router:    "second_network 9",
 			node:      "second_network $N",
 			addresses: []string{"192.168.7.$N"},
+			routerHolds: `await answers 192.168.7.2:81
+				ip route add 192.168.7.2 via 10.99.2.1; closed 192.168.7.2:81; ip route delete 192.168.7.2`, // n1 is no router
 		},
 		{
 			name:   "wireguard link",
@@ -58,6 +64,7 @@ func rows() []row {
 				ip rule add not fwmark 51820 table 51820
 				ip rule add table main suppress_prefixlength 0
 				sysctl -q net.ipv4.conf.all.src_valid_mark=1`,
+			holds:     `grep "^eth0 10.99.2.$N/" /var/lib/wherry/noded/address`,
 			addresses: []string{"10.8.0.$N"},
 		},
 		{

@@ -168,6 +168,7 @@ func (h home) check(r row, cause string) {
 	}
 	h.reach(r).Check(h)
 	h.onNodes(r.holds)
+	h.Sh(testbed.Client, h.prelude+r.routerHolds)
 	if r.resolver {
 		h.Prints("outside", "wherry run resolver --rm --attach --restart=Never --pod-running-timeout=5m --image="+harness.HelloImage+
 			` --overrides='{"spec": {"dnsPolicy": "Default"}}' -- fetch http://www.example.test`)

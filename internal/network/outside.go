@@ -39,15 +39,13 @@ func (n *Network) MACs(own []netip.Addr) ([]string, error) {
 	}
 	var out []string
 	for _, l := range links {
-		if ethernet(l) && len(out) < maxMACs && !slices.Contains(out, l.MAC.String()) {
+		if l.Ethernet() && len(out) < maxMACs && !slices.Contains(out, l.MAC.String()) {
 			out = append(out, l.MAC.String())
 		}
 	}
 	slices.Sort(out)
 	return out, nil
 }
-
-func ethernet(l link.Link) bool { return len(l.MAC) == len(link.MAC{}) }
 
 // senders tells the packets of nodes on a shared segment from those of other machines. The source address cannot:
 // a node also sends the packets of its pods, and every machine can forge them.

@@ -217,7 +217,7 @@ func (k kernelState) segment(own, peer netip.Addr) (on link.Link, shared bool) {
 	if !found || i < 0 {
 		return link.Link{}, false
 	}
-	return k.links[i], ethernet(k.links[i]) && !r.Gateway.IsValid() && r.Destination.Contains(own)
+	return k.links[i], k.links[i].Ethernet() && !r.Gateway.IsValid() && r.Destination.Contains(own)
 }
 
 // underlay returns the index of the link to which VXLAN is bound, which keeps its packets out of a tunnel for all traffic. It

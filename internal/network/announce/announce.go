@@ -30,7 +30,8 @@ const (
 // Config lists the addresses that the node may hold.
 type Config struct {
 	// Node lists the node's own addresses. A service address is announced on the link that has the node's
-	// address of the same IP family, and is ignored if the node has no address of that family.
+	// address of the same IP family, and is ignored if the node has no address of that family. If that link is a tunnel, the
+	// address is announced on the Ethernet link of its own network.
 	Node      []netip.Addr
 	Addresses []Address
 }

@@ -114,7 +114,38 @@ func (a *speaker) look() (map[netip.Addr]link.Address, error) {
 			present[ip] = x
 		}
 	}
+	if a.uplink.Index != 0 && !a.uplink.Ethernet() {
+		return present, a.useLAN(list)
+	}
 	return present, nil
+}
+
+// useLAN is for a node whose address is a tunnel's. It makes the Ethernet link in the service addresses' network the uplink. A node
+// without such a link, as at another site, holds no address.
+func (a *speaker) useLAN(own []link.Address) error {
+	all := a.addresses
+	a.addresses = nil
+	for _, lan := range own {
+		inside := slices.DeleteFunc(slices.Clone(all), func(x Address) bool { return !lan.Prefix.Contains(x.IP) })
+		if lan.HostScope || len(inside) == 0 {
+			continue
+		}
+		on, err := a.links.ByIndex(lan.Link)
+		if err != nil {
+			return err
+		}
+		if !on.Ethernet() {
+			continue
+		}
+		for i := range inside {
+			inside[i].Others = nil // their addresses lead into the tunnel, which carries no packets of clients
+		}
+		a.node = lan.Prefix.Addr()
+		a.uplink = on
+		a.addresses = inside
+		break
+	}
+	return nil
 }
 
 // release deletes the service addresses that are not held according to claims.

@@ -25,6 +25,9 @@ type Link struct {
 	VXLAN  *VXLAN
 }
 
+// Ethernet reports whether the link carries Ethernet frames.
+func (l Link) Ethernet() bool { return len(l.MAC) == len(MAC{}) }
+
 // VXLAN has the settings of a VXLAN device.
 type VXLAN struct {
 	VNI    uint32
