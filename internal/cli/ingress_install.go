@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -241,12 +242,26 @@ func withInstallHint(text string) string {
 	const (
 		kinds = `(gateway|gatewayclass|listenerset|referencegrant|(http|grpc|tls|tcp|udp)route)(e?s)?|backendtlspolic(y|ies)|` +
 			`gc|gtw|lset|refgrant|btlspolicy`
-		inFile     = `no matches for kind "\w+" in version "gateway\.networking\.k8s\.io/`
+		inFile     = `no matches for kind "(\w+)" in version "gateway\.networking\.k8s\.io/(\w+)"`
 		inArgument = `(?i)doesn't have a resource type "(` + kinds + `)"`
 	)
-	if !regexp.MustCompile(inFile + "|" + inArgument).MatchString(text) {
+	matches := regexp.MustCompile(inFile+"|"+inArgument).FindAllStringSubmatch(text, -1)
+	if len(matches) == 0 {
 		return text
 	}
-	return strings.TrimSuffix(text, "\n") + "\nTo add the kinds of " + gatewayv1.GroupVersion.String() +
-		", run: wherry ingress install-gateway-api"
+	lines := []string{strings.TrimSuffix(text, "\n")}
+	served, err := definitions.Served()
+	if err != nil {
+		return lines[0] + "\n" + err.Error()
+	}
+	for _, match := range matches {
+		hint := "To add the kinds of " + gatewayv1.GroupVersion.String() + ", run: wherry ingress install-gateway-api"
+		if kind := match[1]; kind != "" {
+			hint = cmp.Or(served.Hint(kind, match[2]), hint)
+		}
+		if !slices.Contains(lines, hint) {
+			lines = append(lines, hint)
+		}
+	}
+	return strings.Join(lines, "\n")
 }

@@ -198,3 +198,10 @@ func TestMissingGatewayKind(t *testing.T) {
 		}
 	}
 }
+
+func TestUnservedVersionIsNotCuredByInstalling(t *testing.T) {
+	got := withInstallHint(`no matches for kind "TCPRoute" in version "gateway.networking.k8s.io/v1alpha2"`)
+	if !strings.HasSuffix(got, "change its apiVersion to gateway.networking.k8s.io/v1") || strings.Contains(got, "install-gateway-api") {
+		t.Errorf("got %q, want only the advice to change the version", got)
+	}
+}

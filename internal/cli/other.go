@@ -21,7 +21,7 @@ func linuxOnly(name string) *cobra.Command {
 	}
 }
 
-func testbedCommand(*console) *cobra.Command     { return linuxOnly("testbed") }
-func doctorCommand(*session) *cobra.Command      { return linuxOnly("doctor") }
-func createCommand(*session) *cobra.Command      { return linuxOnly("create") }
-func joinMachineCommand(*session) *cobra.Command { return linuxOnly("join") }
+func testbedCommand(*console) *cobra.Command       { return linuxOnly("testbed") }
+func machineDoctorCommand(*session) *cobra.Command { return linuxOnly("doctor") }
+func createCommand(*session) *cobra.Command        { return linuxOnly("create") }
+func joinMachineCommand(*session) *cobra.Command   { return linuxOnly("join") }

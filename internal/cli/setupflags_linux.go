@@ -117,12 +117,11 @@ func joinMachineCommand(s *session) *cobra.Command {
 	return cmd
 }
 
-func doctorCommand(s *session) *cobra.Command {
+func machineDoctorCommand(s *session) *cobra.Command {
 	m := &machineCommand{session: s}
 	cmd := &cobra.Command{
-		Use:   "doctor [MEMBER[:PORT]]",
-		Short: "Check whether this machine can run Wherry",
-		Args:  cobra.MaximumNArgs(1),
+		Use:  "doctor [MEMBER[:PORT]]",
+		Args: cobra.MaximumNArgs(1),
 		Long: "Check this machine, and print one line for each finding, with its remedy. The command " +
 			"changes nothing, and fails if there is a problem; warnings do not count. It takes the flags " +
 			"of `wherry cluster create`.\n\n" +

@@ -40,6 +40,11 @@ type Finding struct {
 
 func (f Finding) String() string { return f.Path.String() + ": " + f.Why }
 
+// PreventsStart reports whether the object is refused, or its pods do not start.
+func (f Finding) PreventsStart() bool {
+	return f.Verdict == Refused || strings.HasPrefix(f.Why, doesNotStart)
+}
+
 // Drop clears a field with the verdict Dropped in the object that was checked.
 func (f Finding) Drop() { f.value.SetZero() }
 

@@ -77,7 +77,7 @@ func warnSysctls(r *Request) {
 func sysctls(obj api.Object) (spec *corev1.PodSpec, list []corev1.Sysctl) {
 	if pod, ok := obj.(*corev1.Pod); ok {
 		spec = &pod.Spec
-	} else if t := podTemplate(obj); t != nil {
+	} else if t := podspec.TemplateOf(obj); t != nil {
 		spec = &t.Spec
 	}
 	if spec == nil || spec.SecurityContext == nil {

@@ -51,7 +51,7 @@ func preserveState(r *Request) error {
 		return nil
 	}
 	copyState(r.Object, r.Old)
-	if to, from := podTemplate(r.Object), podTemplate(r.Old); to != nil && from != nil { // or the pods would restart
+	if to, from := podspec.TemplateOf(r.Object), podspec.TemplateOf(r.Old); to != nil && from != nil { // or the pods would restart
 		copyState(to, from)
 	}
 	return nil

@@ -9,9 +9,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/yaml"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	"sigs.k8s.io/gateway-api/pkg/consts"
 )
 
@@ -42,4 +44,38 @@ func Standard() ([]*unstructured.Unstructured, error) {
 		}
 		list = append(list, definition)
 	}
+}
+
+// Versions maps each kind to the versions that its definition serves, the newest first.
+type Versions map[string][]string
+
+// Served returns the versions of the Standard definitions.
+func Served() (Versions, error) {
+	list, err := Standard()
+	if err != nil {
+		return nil, err
+	}
+	served := Versions{}
+	for _, d := range list {
+		kind, _, _ := unstructured.NestedString(d.Object, "spec", "names", "kind")
+		versions, _, _ := unstructured.NestedFieldNoCopy(d.Object, "spec", "versions")
+		for _, version := range versions.([]any) {
+			if fields := version.(map[string]any); fields["served"] == true {
+				served[kind] = append(served[kind], fields["name"].(string))
+			}
+		}
+	}
+	return served, nil
+}
+
+// Hint says what to do about an object that the definitions do not serve. It returns "" if they serve it.
+func (v Versions) Hint(kind, version string) string {
+	switch {
+	case len(v[kind]) == 0:
+		return fmt.Sprintf("the Gateway API %s has no kind %s; correct the kind, or leave the object out", Version, kind)
+	case !slices.Contains(v[kind], version):
+		return fmt.Sprintf("the Gateway API %s does not serve %s in %s; change its apiVersion to %s/%s", Version, kind, version,
+			gatewayv1.GroupName, v[kind][0])
+	}
+	return ""
 }

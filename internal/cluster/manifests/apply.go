@@ -26,7 +26,13 @@ const (
 )
 
 // missingKind returns the problem of an object whose kind the cluster does not store.
-func missingKind(o object) error {
+func missingKind(o object, kinds *api.Kinds) error {
+	for _, k := range kinds.All() {
+		if k.GVK().GroupKind() == o.gvk.GroupKind() && !k.Computed {
+			return fmt.Errorf("%s: the cluster stores no kind %s in %s: change its apiVersion to %s", o.file, o.gvk.Kind,
+				o.gvk.GroupVersion(), k.APIVersion())
+		}
+	}
 	remedy := "add the definition"
 	switch o.gvk.Group {
 	case snapshots.Group:
@@ -49,7 +55,7 @@ func (s *syncer) applyAll(ctx context.Context, objects []object) (wanted map[api
 		k, ok := s.API.Kinds().ByGVK(o.gvk)
 		if !ok || k.Unserved || k.Computed {
 			complete = false
-			problems = append(problems, missingKind(o))
+			problems = append(problems, missingKind(o, s.API.Kinds()))
 			continue
 		}
 		o.namespace = cmp.Or(o.namespace, metav1.NamespaceDefault)

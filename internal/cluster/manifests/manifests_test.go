@@ -119,6 +119,14 @@ func withCluster(t *testing.T, test func(c *testCluster, c1 *syncer)) {
 	})
 }
 
+func TestUnservedVersionNamesTheServedOne(t *testing.T) {
+	withCluster(t, func(c *testCluster, c1 *syncer) {
+		c.write(c1, "a.yaml", "{apiVersion: networking.k8s.io/v1beta1, kind: Ingress, metadata: {name: a}}")
+		c.settle(c1)
+		c.expectEvent("change its apiVersion to networking.k8s.io/v1")
+	})
+}
+
 func TestMissingGatewayKindNamesTheCommand(t *testing.T) {
 	withCluster(t, func(c *testCluster, c1 *syncer) {
 		c.write(c1, "a.yaml", "{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: a}}")

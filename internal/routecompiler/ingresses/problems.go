@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 )
@@ -56,6 +58,19 @@ const (
 	reasonCanary      = "CanaryIgnored"
 	reasonCertificate = "CertificateNotUsed"
 )
+
+// LacksObject reports whether the problem may be only that a Secret, a Service, a Gateway or an endpoint does not exist yet.
+func (p Problem) LacksObject() bool {
+	return slices.Contains([]string{
+		reasonBackend, reasonAuth, reasonCertificate, ReasonCanaryDown,
+		string(gatewayv1.RouteReasonBackendNotFound), string(gatewayv1.RouteReasonNoMatchingParent),
+		string(gatewayv1.ListenerReasonInvalidCertificateRef), string(gatewayv1.ListenerReasonInvalidCACertificateRef),
+		string(gatewayv1.ListenerReasonNoValidCACertificate), string(gatewayv1.GatewayReasonInvalidClientCertificateRef),
+	}, p.Reason)
+}
+
+// LosesRequests reports whether another object gets requests that were meant for the problem's object.
+func (p Problem) LosesRequests() bool { return p.Reason == reasonConflict || p.Reason == ReasonHost }
 
 // maxProblems limits the Warnings of one Ingress, and also its Problems that depend on other objects.
 const maxProblems = 20

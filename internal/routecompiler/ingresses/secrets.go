@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -116,8 +117,10 @@ func (a *authResolver) passwords(in *ingress) passwords {
 }
 
 // hashSyntax limits the cost of bcrypt to 14, at which one check takes about a second.
-var hashSyntax = regexp.MustCompile(`^(\$2[aby]\$(0[4-9]|1[0-4])\$[./A-Za-z0-9]{53}|\$apr1\$[!-#%-~]{1,8}\$[./A-Za-z0-9]{22}|` +
-	`\{SHA\}[+/A-Za-z0-9]{27}=)$`)
+var hashSyntax = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(\$2[aby]\$(0[4-9]|1[0-4])\$[./A-Za-z0-9]{53}|\$apr1\$[!-#%-~]{1,8}\$[./A-Za-z0-9]{22}|` +
+		`\{SHA\}[+/A-Za-z0-9]{27}=)$`)
+})
 
 // parsePasswords reads lines of the form USER:HASH[:COMMENT]. unit is what a fault calls a line.
 func parsePasswords(lines []string, unit string) passwords {
@@ -129,7 +132,7 @@ func parsePasswords(lines []string, unit string) passwords {
 		}
 		user, rest, _ := strings.Cut(line, ":")
 		hash, _, _ := strings.Cut(rest, ":")
-		if user == "" || !hashSyntax.MatchString(hash) {
+		if user == "" || !hashSyntax().MatchString(hash) {
 			return passwords{fault: fmt.Sprintf("has no user with a bcrypt (cost 4 to 14), apr1 or SHA hash in %s %d", unit, i+1)}
 		}
 		if _, ok := p.users[user]; !ok {

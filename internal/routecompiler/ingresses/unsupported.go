@@ -40,3 +40,10 @@ func remedy(key string, e effect) string {
 	}
 	return protect
 }
+
+// IsUnappliedProtection reports whether an annotation is not supported, and might protect an application.
+func IsUnappliedProtection(key, value string) bool {
+	_, isSupported := supported[key]
+	lower := strings.ToLower(key)
+	return !isSupported && !strings.Contains(key, wherry) && forController.MatchString(lower) && mightProtect(lower, value)
+}

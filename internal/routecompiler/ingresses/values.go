@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 	"unicode"
 
@@ -35,11 +36,11 @@ func text(to *string, v string) error {
 	return nil
 }
 
-var tokenSyntax = regexp.MustCompile("^[-!#$%&'*+.^_`|~0-9A-Za-z]{1,256}$")
+var tokenSyntax = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("^[-!#$%&'*+.^_`|~0-9A-Za-z]{1,256}$") })
 
 // token reads the name of a header, cookie or method.
 func token(to *string, v string) error {
-	if !tokenSyntax.MatchString(v) {
+	if !tokenSyntax().MatchString(v) {
 		return errors.New("must be a name without spaces or separators")
 	}
 	*to = v
@@ -209,7 +210,7 @@ func readAuthURL(o *options, v string) error {
 
 func readResponseHeaders(o *options, v string) error {
 	o.external.ResponseHeaders = items(v)
-	invalid := func(name string) bool { return !tokenSyntax.MatchString(name) }
+	invalid := func(name string) bool { return !tokenSyntax().MatchString(name) }
 	if len(o.external.ResponseHeaders) > maxHeaders || slices.ContainsFunc(o.external.ResponseHeaders, invalid) {
 		o.external.ResponseHeaders = nil
 		return fmt.Errorf("must be up to %d names of headers, separated by commas", maxHeaders)

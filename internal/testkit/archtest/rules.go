@@ -54,7 +54,6 @@ func Wherry() Rules {
 		kubectl  = "k8s.io/kubectl k8s.io/cli-runtime "
 		runc     = "github.com/opencontainers/runc "
 		nodeOnly = "github.com/google/nftables github.com/google/go-containerregistry github.com/containerd/containerd "
-		compiler = Module + "/internal/routecompiler "
 		embedded = Module + "/internal/cli/definitions "
 	)
 	return Rules{
@@ -93,7 +92,7 @@ func Wherry() Rules {
 
 			"ingress": {Workload, "routing base"},
 
-			"cli": {Tools, `setup testbed ui cluster network pki
+			"cli": {Tools, `setup testbed ui cluster network pki routecompiler
 				routing nodeapi image settings report volumestate api base`},
 			"ui":      {Tools, "nodeapi image report api base"},
 			"setup":   {Tools, "network pki nodeapi settings api base"},
@@ -126,6 +125,7 @@ func Wherry() Rules {
 			dns network network/announce network/netpolicy network/svcproxy ingress/kube ingress/proxy/* ingress/statedir
 			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats
 			runtime runtime/apparmor runtime/images volumes volumes/devmapper volumes/drbd volumes/sparse`,
+			`api/basickinds cli/movecheck/inventory`,
 			// Engines.
 			`api/events routecompiler/gateways/unserved routecompiler/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
 			raftstore reconcile volumestate/rollback cluster/outofservice cluster/statefile cluster/record
@@ -147,7 +147,7 @@ func Wherry() Rules {
 			// Parts of the assemblies.
 			`cli/compose/deploy cluster/history cluster/member cluster/peers cluster/restorer health/alerts health/imageupdates
 			node/netsync node/storage nodecalls/*`,
-			`cluster/memberconfig node/podworker`,
+			`cli/movecheck cluster/memberconfig node/podworker`,
 			`node/eviction node/imagesync`,
 			`node/nodeservice`,
 			// Assemblies.
@@ -208,7 +208,7 @@ func Wherry() Rules {
 					go.opentelemetry.io/otel/(sdk|exporters) go.opentelemetry.io/proto
 					github.com/google/go-containerregistry ` + kubectl + runc + embedded,
 			},
-			"wherry":   {Forbidden: `k8s.io/pod-security-admission github.com/containerd/containerd ` + runc + compiler},
+			"wherry":   {Forbidden: `k8s.io/pod-security-admission github.com/containerd/containerd github.com/google/cel-go ` + runc},
 			"ingressd": {Forbidden: `k8s.io sigs.k8s.io google.golang.org/grpc go.opentelemetry.io`},
 			"podrun":   {Forbidden: `k8s.io sigs.k8s.io google.golang.org/grpc github.com/prometheus go.opentelemetry.io`},
 			"podshim":  {Forbidden: `.*`, Except: Module + `/(cmd/podshim|internal/runtime/shim)`},

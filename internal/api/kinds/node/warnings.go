@@ -9,8 +9,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
-// handler is the only runtime handler of the nodes.
-const handler = "runc"
+// Handler is the only runtime handler of the nodes.
+const Handler = "runc"
 
 func warnClass(c, old *nodev1.RuntimeClass) []string {
 	var out []string
@@ -19,8 +19,8 @@ func warnClass(c, old *nodev1.RuntimeClass) []string {
 			return field.NewPath("scheduling", "nodeSelector")
 		})
 	}
-	if old == nil && c.Handler != handler {
-		out = append(out, fmt.Sprintf("handler: nodes have no handler but %q: pods of this class will not start", handler))
+	if old == nil && c.Handler != Handler {
+		out = append(out, fmt.Sprintf("handler: nodes have no handler but %q: pods of this class will not start", Handler))
 	}
 	return out
 }

@@ -35,6 +35,9 @@ var Kinds = []Kind{
 	{"authpolicies.kuadrant.io", "AuthPolicy", always, false},
 }
 
+// Other returns the Kind for a policy that Kinds lacks, and that is known to protect. istio means that it selects as Istio's policies do.
+func Other(name string, istio bool) Kind { return Kind{name: name, protects: always, istio: istio} }
+
 const protectingField = `(?i)"\w*(auth|jwt|rbac|acl|apikey|ratelimit|extproc|waf)\w*":`
 
 // istioRoot is the namespace whose policies apply to all namespaces.

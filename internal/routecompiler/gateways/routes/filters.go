@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"unicode"
 
 	"k8s.io/utils/ptr"
@@ -36,9 +37,10 @@ type Auth struct {
 	RequestHeaders, ResponseHeaders []string
 }
 
+// Counted repetitions are slow to compile, and `wherry` links this package.
 var (
-	token    = regexp.MustCompile("^[-!#$%&'*+.^_`|~0-9A-Za-z]{1,256}$")
-	hostname = regexp.MustCompile(`^[-.a-z0-9]{0,253}$`)
+	token    = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("^[-!#$%&'*+.^_`|~0-9A-Za-z]{1,256}$") })
+	hostname = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[-.a-z0-9]{0,253}$`) })
 )
 
 func httpFilters(list []gatewayv1.GRPCRouteFilter) (out []gatewayv1.HTTPRouteFilter) {
@@ -118,7 +120,7 @@ func (p *parser) headerChanges(f *gatewayv1.HTTPHeaderFilter, request bool) (*ro
 	usable := func(name, value string, set bool) bool {
 		addsOrRemovesHost := request && name == "Host" && !set // a request has exactly one
 		switch {
-		case !token.MatchString(name) || strings.ContainsFunc(value, isControl):
+		case !token().MatchString(name) || strings.ContainsFunc(value, isControl):
 			err = fmt.Errorf("has an invalid name or value in the header %.80q", name)
 		case routing.IsFraming(name) || addsOrRemovesHost:
 			p.notice("%s: the header %s is managed by the ingress, so its change is ignored; remove it from the filter", p.field, name)
@@ -150,7 +152,7 @@ func urlChange(r *Rule, host *gatewayv1.PreciseHostname, path *gatewayv1.HTTPPat
 	c := &routing.URLChange{Hostname: string(ptr.Deref(host, ""))}
 	var text string
 	switch {
-	case !hostname.MatchString(c.Hostname):
+	case !hostname().MatchString(c.Hostname):
 		return nil, fmt.Errorf("has the invalid hostname %.80q", c.Hostname)
 	case path == nil:
 		return c, nil
@@ -201,7 +203,7 @@ func texts[T ~string](list []T) (out []string) {
 
 func checkTokens(lists ...[]string) error {
 	for _, name := range slices.Concat(lists...) {
-		if !token.MatchString(name) {
+		if !token().MatchString(name) {
 			return fmt.Errorf("has the invalid name %.80q", name)
 		}
 	}

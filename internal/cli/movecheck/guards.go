@@ -1,0 +1,148 @@
+package movecheck
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/settings"
+)
+
+// guardKind says how a guard chooses the clients.
+type guardKind string
+
+const (
+	login       guardKind = "a login"
+	allowList   guardKind = "an allow list"
+	denyList    guardKind = "a deny list"
+	certificate guardKind = "a check of client certificates"
+	// private means that the LAN has no way to the route.
+	private guardKind = "a private address"
+	// unknown is something that refuses requests by other rules, or that was not read.
+	unknown guardKind = "a restriction"
+	// filter admits anybody who behaves, so its route is not counted as closed.
+	filter guardKind = "a rate limit or a filter of requests"
+)
+
+// guard is a protection that the former controller applies, and Wherry does not.
+type guard struct {
+	kind guardKind
+	// source names the object or setting that has the protection.
+	source string
+	// networks has the entries of an allow list or a deny list, if they are known.
+	networks []netip.Prefix
+	// server is the URL that is asked about each request, if Wherry can ask it in the same way. forwards means that the server sends
+	// the redirect to its login page itself.
+	server   string
+	forwards bool
+}
+
+// guardsIn recognizes protections by the words that most controllers use for them.
+func guardsIn(source, config string) (list []guard) {
+	config = strings.NewReplacer("-", "", "_", "", " ", "").Replace(config)
+	for _, row := range []struct {
+		kind  guardKind
+		words string
+	}{
+		{login, `basicauth digestauth forwardauth extauth externalauth keyauth hmacauth authbasic authrequest authurl authtype authsecret
+			authentication authelia authentik keycloak oidc openid oauth jwt apikey ldap`},
+		{allowList, "allowlist whitelist ipallow iprestriction sourcerange clientcidrs remoteip sourceip"},
+		{denyList, "denylist denyip ipdeny blacklist blockcidrs"},
+		{certificate, "clientvalidation clientcert clientca verifyclient authtls mtls"},
+		{unknown, `rbac geoblock geoip denyall requestdeny return401 return403 return404 return444 accessbylua "authorization": "acl"
+			"accesscontrol"`},
+		{filter, `ratelimit limitrp limitreq limitconn inflight crowdsec bouncer fail2ban modsecurity coraza owasp waf
+			robots blockuseragents`},
+	} {
+		isExplained := row.kind == unknown && len(list) > 0
+		if mentions(config, row.words) && !isExplained {
+			list = append(list, guard{kind: row.kind, source: source})
+		}
+	}
+	return list
+}
+
+// guardsOrUnknown is guardsIn for something that is known to protect.
+func guardsOrUnknown(source, config string) []guard {
+	if list := guardsIn(source, config); len(list) > 0 {
+		return list
+	}
+	return []guard{{kind: unknown, source: source}}
+}
+
+// listGuards returns the guard for a list of networks, unless the list refuses nobody. An entry may have commas.
+func listGuards(kind guardKind, source string, entries ...string) []guard {
+	if strings.TrimSpace(strings.Join(entries, "")) == "" {
+		return nil
+	}
+	networks := parseNetworks(strings.Join(entries, ","))
+	if kind == allowList && slices.ContainsFunc(networks, isEverybody) {
+		return nil
+	}
+	return []guard{{kind: kind, source: source, networks: networks}}
+}
+
+func isEverybody(p netip.Prefix) bool { return p.Bits() == 0 && p.Addr().Is4() }
+
+// parseNetworks returns nil unless all entries are valid.
+func parseNetworks(list string) []netip.Prefix {
+	entries := strings.Fields(strings.ReplaceAll(list, ",", " "))
+	networks := settings.Networks(strings.Join(entries, ",")).Prefixes()
+	if len(networks) != len(entries) {
+		return nil
+	}
+	return networks
+}
+
+// within reports whether each of the inner networks is part of an outer network.
+func within(inner, outer []netip.Prefix) bool {
+	for _, p := range inner {
+		if !slices.ContainsFunc(outer, func(o netip.Prefix) bool { return o.Bits() <= p.Bits() && o.Contains(p.Addr()) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// settingGuards returns the guards in an annotation, or in an entry of a controller's ConfigMap.
+func settingGuards(source, key, value string) []guard {
+	name := key[strings.IndexByte(key, '/')+1:]
+	switch {
+	case mentions(name, "snippet config-backend config-frontend"):
+		return snippetGuards(source, value)
+	case mentions(name, "limit"):
+		return guardsIn(source, strings.TrimSuffix(name, "list")) // the allow list of a limit has its exceptions
+	case mentions(name, "denylist deny-list blacklist block-cidrs"):
+		return listGuards(denyList, source, value)
+	case mentions(name, "allowlist allow-list whitelist"):
+		return listGuards(allowList, source, value)
+	case name == "global-auth-url":
+		return []guard{{kind: login, source: source, server: value}}
+	}
+	return guardsIn(source, name)
+}
+
+// snippetGuards reads a piece of a proxy's own configuration.
+func snippetGuards(source, snippet string) []guard {
+	var allowed, denied, others []string
+	for statement := range strings.FieldsFuncSeq(snippet, func(r rune) bool { return strings.ContainsRune(";{}\n", r) }) {
+		switch words := strings.Fields(statement); {
+		case len(words) == 0, mentions(words[0], "# header"):
+		case words[0] == "allow":
+			allowed = append(allowed, words[1:]...)
+		case words[0] == "deny":
+			denied = append(denied, words[1:]...)
+		default:
+			others = append(others, statement)
+		}
+	}
+	list := guardsIn(source, strings.Join(others, ";"))
+	if i := slices.Index(denied, "all"); i >= 0 {
+		denied = denied[:i]
+		list = append(list, listGuards(allowList, source, allowed...)...)
+		if len(allowed) == 0 {
+			list = append(list, guard{kind: unknown, source: source})
+		}
+	}
+	return append(list, listGuards(denyList, source, denied...)...)
+}

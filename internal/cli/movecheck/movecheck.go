@@ -1,0 +1,87 @@
+// Package movecheck says what would happen to another cluster's objects on Wherry. What Wherry does comes from the API's kinds, the
+// table of fields and the route compiler. This package adds only what it knows of the programs that Wherry replaces.
+package movecheck
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/cli/movecheck/inventory"
+)
+
+// Harm ranks a finding. The worst is first.
+type Harm int
+
+// The harms.
+const (
+	Open Harm = iota
+	CannotRun
+	BuiltIn
+	Ignored
+	NeedsSetting
+	NotChecked
+)
+
+func (h Harm) String() string {
+	return [...]string{"Would be open", "Cannot run", "Built in, and should go", "Ignored", "Needs a setting", "Not checked"}[h]
+}
+
+// Finding is one line of the report.
+type Finding struct {
+	Harm Harm
+	// Subjects names objects or files. A finding with the harm Open has only one.
+	Subjects []string
+	// Message ends with the remedy.
+	Message string
+}
+
+// Check returns the findings, the worst first. It may modify the inventory's objects.
+func Check(v *inventory.Inventory) ([]Finding, error) {
+	r := &report{}
+	for _, gap := range v.Gaps {
+		r.add(NotChecked, gap.Subject, "%s", gap.Message)
+	}
+	c := newCluster(v, r)
+	if err := checkObjects(c, r); err != nil {
+		return nil, err
+	}
+	routes := findRoutes(c, r)
+	checkProtections(c, routes, r)
+	checkCompiled(c, routes, r)
+	checkSettings(c, routes, r)
+	return r.merged(), nil
+}
+
+// report collects findings with one subject each.
+type report struct{ list []Finding }
+
+func (r *report) add(harm Harm, subject any, format string, args ...any) {
+	r.list = append(r.list, Finding{harm, []string{fmt.Sprint(subject)}, fmt.Sprintf(format, args...)})
+}
+
+// merged drops repetitions, and joins the subjects that have the same message.
+func (r *report) merged() (out []Finding) {
+	type line struct {
+		harm             Harm
+		subject, message string
+	}
+	slices.SortFunc(r.list, func(a, b Finding) int {
+		return cmp.Or(cmp.Compare(a.Harm, b.Harm), slices.Compare(a.Subjects, b.Subjects), strings.Compare(a.Message, b.Message))
+	})
+	index := map[line]int{}
+	for _, f := range r.list {
+		key := line{harm: f.Harm, message: f.Message}
+		if f.Harm == Open {
+			key.subject = f.Subjects[0]
+		}
+		if i, ok := index[key]; !ok {
+			index[key] = len(out)
+			out = append(out, f)
+		} else if !slices.Contains(out[i].Subjects, f.Subjects[0]) {
+			out[i].Subjects = append(out[i].Subjects, f.Subjects[0])
+		}
+	}
+	return out
+}

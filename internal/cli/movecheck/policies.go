@@ -1,0 +1,172 @@
+package movecheck
+
+import (
+	"cmp"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways/protections"
+)
+
+// policy is an object that protects the Gateways, routes or pods that it names.
+type policy struct {
+	*object
+	targets protections.Set
+}
+
+// findPolicies returns the policies for which the compiler closes routes, and those of other kinds that look like them.
+func findPolicies(c *cluster) (list []policy) {
+	for _, o := range c.objects {
+		var parsed *protections.Policy
+		known := slices.IndexFunc(protections.Kinds, func(k protections.Kind) bool { return k.Resource == o.resource })
+		extendsIstio := strings.HasSuffix(o.group, "istio.io") && isOneOf(o.Kind, "EnvoyFilter WasmPlugin TrafficExtension")
+		namesGatewayAPI := slices.Contains(texts(o.spec(), "targetRef.group", "targetRefs.group"), gatewayv1.GroupName)
+		switch {
+		case known >= 0:
+			parsed = protections.Kinds[known].Parse(o.Namespace, o.Name, o.Content)
+		case !extendsIstio && !namesGatewayAPI:
+		case len(guardsIn("", policyRules(o))) > 0, mentions(o.Kind, "auth access security plugin"), mentions(policyRules(o), "lua"):
+			for _, selector := range at(o.spec(), "workloadSelector.labels") {
+				o.spec()["selector"] = map[string]any{"matchLabels": selector}
+			}
+			parsed = protections.Other(o.Kind, extendsIstio).Parse(o.Namespace, o.Name, o.Content)
+		}
+		if parsed != nil {
+			p := policy{o, protections.Set{}}
+			p.targets.Add(parsed)
+			list = append(list, p)
+		}
+	}
+	return list
+}
+
+// policyRules returns a policy's spec without the names of its targets and of other sites.
+func policyRules(o *object) string {
+	spec := maps.Clone(o.spec())
+	maps.DeleteFunc(spec, func(key string, _ any) bool { return mentions(key, "target selector cors") })
+	return encode(spec)
+}
+
+// covers reports whether the policy applies to a route. proxies has the pods through which the route's requests pass.
+func (p policy) covers(r *route, proxies []metav1.ObjectMeta) bool {
+	subjects := []protections.Subject{{Kind: r.Kind, Object: r.object}}
+	if r.gateway != nil {
+		subjects = append(subjects, protections.Subject{Kind: r.owner.Kind, Object: r.owner, Section: r.listener},
+			protections.Subject{Kind: r.gateway.Kind, Object: r.gateway, Section: r.listener})
+	}
+	for _, svc := range r.backends {
+		subjects = append(subjects, protections.Subject{Kind: svc.Kind, Object: svc})
+	}
+	if strings.HasSuffix(p.group, "istio.io") { // Istio selects any pod in the way in which it selects a Gateway's pods
+		for _, pod := range slices.Concat(r.pods, proxies) {
+			subjects = append(subjects, protections.Subject{Kind: "Gateway", Object: &pod})
+		}
+	}
+	return slices.ContainsFunc(subjects, func(s protections.Subject) bool {
+		s.GatewayNamespace = cmp.Or(r.gateway, r.object).Namespace
+		return p.targets.Of(s) != ""
+	})
+}
+
+// guards returns what the policy demands of the requests for a route.
+func (p policy) guards(r *route) []guard {
+	source := p.String()
+	switch p.resource {
+	case "securitypolicies.gateway.envoyproxy.io":
+		return securityGuards(p.object)
+	case "authorizationpolicies.security.istio.io":
+		return istioGuards(p.object, r)
+	case "requestauthentications.security.istio.io", "backendtrafficpolicies.gateway.envoyproxy.io": // they admit anonymous requests
+		return []guard{{kind: filter, source: source}}
+	}
+	return guardsOrUnknown(source, policyRules(p.object))
+}
+
+// securityGuards reads Envoy Gateway's SecurityPolicy.
+func securityGuards(o *object) (list []guard) {
+	source := o.String()
+	spec := o.spec()
+	asksFilter := mentions(encode(spec["extAuth"]), "crowdsec bouncer")
+	if asksFilter {
+		list = append(list, guard{kind: filter, source: source})
+	}
+	if has(spec, "oidc", "jwt", "basicAuth", "apiKeyAuth") || has(spec, "extAuth") && !asksFilter {
+		list = append(list, guard{kind: login, source: source})
+	}
+	byAction := map[string][]string{}
+	for _, rule := range at(spec, "authorization.rules") {
+		action := text(rule, "action")
+		byAction[action] = append(byAction[action], texts(rule, "principal.clientCIDRs", "principal.sourceCIDRs")...)
+	}
+	byAddress := listGuards(denyList, source, byAction["Deny"]...)
+	deniesOthers := len(byAddress) > 0 && slices.ContainsFunc(byAddress[0].networks, isEverybody)
+	if deniesOthers {
+		byAddress = nil
+	}
+	if deniesOthers || text(spec, "authorization.defaultAction") != "Allow" {
+		byAddress = append(byAddress, listGuards(allowList, source, byAction["Allow"]...)...)
+	}
+	list = append(list, byAddress...)
+	hasOtherRules := has(spec, "authorization") && len(byAddress) == 0 && !has(spec, "jwt")
+	if len(list) == 0 || hasOtherRules {
+		list = append(list, guard{kind: unknown, source: source})
+	}
+	return list
+}
+
+// istioGuards reads the rules of an AuthorizationPolicy that may apply to a route's hosts.
+func istioGuards(o *object, r *route) []guard {
+	source := o.String()
+	rules := slices.DeleteFunc(at(o.spec(), "rules"), func(rule any) bool { return !istioRuleApplies(rule, r) })
+	listed := texts(rules, "from.source.ipBlocks", "from.source.remoteIpBlocks")
+	excepted := texts(rules, "from.source.notIpBlocks", "from.source.notRemoteIpBlocks")
+	switch action := cmp.Or(text(o.spec(), "action"), "ALLOW"); {
+	case action == "ALLOW" && slices.ContainsFunc(rules, isUnconditional):
+		return nil
+	case action == "ALLOW":
+	case action == "AUDIT", len(rules) == 0:
+		return nil
+	case action == "CUSTOM":
+		return []guard{{kind: login, source: source}}
+	default:
+		listed, excepted = excepted, listed
+	}
+	list := slices.Concat(listGuards(allowList, source, listed...), listGuards(denyList, source, excepted...))
+	if mentions(encode(rules), "requestprincipals request.auth") {
+		list = append(list, guard{kind: login, source: source})
+	}
+	if len(list) == 0 {
+		return []guard{{kind: unknown, source: source}}
+	}
+	return list
+}
+
+func isUnconditional(rule any) bool {
+	onlyHosts := len(at(rule, "to.operation.*")) == len(texts(rule, "to.operation.hosts", "to.operation.notHosts"))
+	return onlyHosts && !has(rule, "from", "when")
+}
+
+func istioRuleApplies(rule any, r *route) bool {
+	matches := func(patterns []string, host string) bool {
+		return slices.ContainsFunc(patterns, func(pattern string) bool {
+			pattern, _, _ = strings.Cut(strings.ToLower(pattern), ":")
+			ok, err := path.Match(pattern, strings.ToLower(host))
+			return ok || err != nil
+		})
+	}
+	for _, operation := range at(rule, "to.operation") {
+		hosts := texts(operation, "hosts")
+		for _, host := range r.hosts {
+			included := len(hosts) == 0 || strings.HasPrefix(host, "*") || matches(hosts, host)
+			if included && !matches(texts(operation, "notHosts"), host) {
+				return true
+			}
+		}
+	}
+	return len(r.hosts) == 0 || !has(rule, "to.operation")
+}

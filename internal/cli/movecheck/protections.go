@@ -1,0 +1,338 @@
+package movecheck
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/wherry-project/wherry/internal/base/safeyaml"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways/protections"
+	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
+	"github.com/wherry-project/wherry/internal/routing"
+)
+
+// publicNames has parts of the usual names of the class or entry point that faces the Internet.
+const publicNames = "extern public outside internet"
+
+// survey finds the protections that routes have before the move.
+type survey struct {
+	*cluster
+	report   *report
+	routes   []*route
+	policies []policy
+	proxies  []*proxy
+	// extensions has the custom objects of the programs that Wherry replaces.
+	extensions []*object
+	// used has the sources of the guards that were found.
+	used map[string]bool
+}
+
+// checkProtections reports each protection of a route for which the input has no replacement.
+func checkProtections(c *cluster, routes []*route, r *report) {
+	s := &survey{
+		cluster:    c,
+		report:     r,
+		routes:     routes,
+		policies:   findPolicies(c),
+		proxies:    findProxies(c, r),
+		extensions: c.filter(func(o *object) bool { return o.pod == nil && programOf(o) != nil }),
+		used:       map[string]bool{},
+	}
+	for _, rt := range routes {
+		for _, g := range s.guards(rt) {
+			s.used[g.source] = true
+			s.checkGuard(rt, g)
+		}
+		s.checkTunnel(rt)
+		s.checkPaths(rt)
+	}
+	s.checkUnused()
+	s.checkClasses()
+	checkNetworkPolicies(c, routes, r)
+	for _, p := range s.proxies {
+		if secret := p.options["default-ssl-certificate"]; secret != "" && c.settings.Ingress.DefaultCertificate == "" {
+			r.add(NeedsSetting, p, "has a default certificate; set ingress-default-certificate: %s", secret)
+		}
+	}
+}
+
+func (s *survey) checkGuard(r *route, g guard) {
+	successors := []*route{r}
+	if r.isForeign() {
+		successors = slices.DeleteFunc(slices.Clone(s.routes), func(other *route) bool {
+			return other.isForeign() || other.Namespace != r.Namespace || !other.sharesHost(r)
+		})
+	}
+	switch {
+	case g.kind == filter:
+		s.report.add(Ignored, g.source, "is %s, which Wherry does not have; do without it, or put a proxy with it in front", filter)
+	case len(successors) == 0, slices.ContainsFunc(successors, func(next *route) bool { return !next.replaces(g) }):
+		s.report.add(Open, r, "has %s by %s; first %s", g.kind, g.source, r.remedy(g))
+	}
+}
+
+// hasMoved reports whether the route's class is already Wherry's, so that any controller in the input may be its former one.
+func (r *route) hasMoved() bool {
+	return slices.Contains([]string{routing.GatewayClass, routing.GatewayController, ingresses.Controller}, r.controller)
+}
+
+func (s *survey) guards(r *route) []guard {
+	proxies := proxiesOf(s.proxies, r)
+	services, pods := front(s.cluster, r, proxies)
+	t := &traefik{objects: s.extensions, proxies: proxies, seen: map[*object]bool{}}
+	list := slices.Concat(t.guards(r), s.annotationGuards(r), s.extensionGuards(r), s.parameterGuards(r), s.proxyGuards(r, proxies))
+	for _, p := range s.policies {
+		if p.covers(r, pods) {
+			list = append(list, p.guards(r)...)
+		}
+	}
+	for _, pod := range pods {
+		list = append(list, networkGuards(s.cluster, pod)...)
+	}
+	onLAN := slices.ContainsFunc(proxies, (*proxy).isOnLAN)
+	for _, svc := range services {
+		list = append(list, serviceGuards(svc.String(), svc.spec(), svc.Annotations)...)
+		onLAN = onLAN || isOnLAN(svc.spec(), "ClusterIP")
+	}
+	if len(services) > 0 && !onLAN {
+		list = append(list, guard{kind: private, source: services[0].String()})
+	}
+	return list
+}
+
+// annotationGuards reads the annotations that Wherry does not apply. The route answers 503 while it has them, and is open afterwards.
+func (s *survey) annotationGuards(r *route) (list []guard) {
+	for _, o := range append([]*object{r.object, r.gateway}, r.backends...) {
+		if o != nil {
+			list = append(list, unappliedAnnotations(o, "/")...)
+		}
+	}
+	for _, other := range s.routes {
+		if other.resource == ingressResource && other.className == r.className && other.sharesHost(r) {
+			list = append(list, unappliedAnnotations(other.object, "server-snippet auth-tls-")...) // nginx applies these to the host
+		}
+	}
+	return list
+}
+
+// unappliedAnnotations reads the annotations whose keys have one of some words.
+func unappliedAnnotations(o *object, words string) (list []guard) {
+	for key, value := range o.Annotations {
+		isResolved := strings.HasPrefix(key, "traefik.ingress.") && mentions(key, ".middlewares .tls.options")
+		if isResolved || !mentions(key, words) || !ingresses.IsUnappliedProtection(key, value) {
+			continue
+		}
+		source := "the annotation " + key + " of " + o.String()
+		found := settingGuards(source, key, value)
+		if len(found) == 0 && mentions(key, "plugin polic middleware filter scheme private /auth") && !strings.HasPrefix(key, nginx) {
+			found = []guard{{kind: unknown, source: source}}
+		}
+		list = append(list, found...)
+	}
+	return list
+}
+
+func extensionRefs(r *route) []any {
+	return append(at(r.spec(), "rules.filters.extensionRef"), at(r.spec(), "rules.backendRefs.filters.extensionRef")...)
+}
+
+// extensionGuards reads the filters and objects of controllers other than Traefik.
+func (s *survey) extensionGuards(r *route) (list []guard) {
+	for _, ref := range extensionRefs(r) {
+		switch o := s.follow(ref, r.Namespace); {
+		case text(ref, "kind") == "Middleware":
+		case o == nil:
+			list = append(list, guard{kind: unknown, source: text(ref, "kind") + " " + text(ref, "name") + ", which was not read"})
+		case o.Kind == "HTTPRouteFilter" && !isOneOf(text(o.spec(), "directResponse.statusCode"), "401 403 404"):
+		default:
+			list = append(list, guardsOrUnknown(o.String(), o.Kind+encode(o.Content))...)
+		}
+	}
+	if r.isForeign() && !mentions(r.group, "traefik istio") {
+		list = append(list, guardsIn("its spec", encode(r.spec()))...)
+		if has(r.spec(), "policies", "routes.policies") {
+			list = append(list, guard{kind: unknown, source: "its policies"})
+		}
+	}
+	for _, g := range istioGateways(s.cluster, r) {
+		if slices.Contains(texts(g.spec(), "servers.tls.mode"), "MUTUAL") {
+			list = append(list, guard{kind: certificate, source: g.String()})
+		}
+	}
+	for _, o := range s.extensions {
+		if o.Kind == "KongClusterPlugin" && o.Labels["global"] == "true" {
+			list = append(list, guardsIn(o.String(), text(o.Content, "plugin"))...)
+		}
+	}
+	return list
+}
+
+// parameters returns the parameters of a route's class and Gateway.
+func (c *cluster) parameters(rt *route, r *report) (list []*object) {
+	holders := []*object{rt.class, rt.gateway}
+	if rt.gateway != nil && rt.hasMoved() {
+		holders = append(holders, c.byResource[gateways.Classes]...)
+	}
+	for _, o := range holders {
+		if o == nil {
+			continue
+		}
+		for _, ref := range slices.Concat(at(o.spec(), "parameters"), at(o.spec(), "parametersRef"), at(o.spec(), "*.parametersRef")) {
+			if found := c.follow(ref, cmp.Or(o.Namespace, "default")); found != nil {
+				list = append(list, found)
+			} else {
+				r.add(NotChecked, text(ref, "kind")+" "+text(ref, "name"), notInInput)
+			}
+		}
+	}
+	return list
+}
+
+func (s *survey) parameterGuards(r *route) (list []guard) {
+	for _, o := range s.parameters(r, s.report) {
+		source := o.String()
+		service := serviceTemplate(o)
+		mode := map[string]string{ciliumRangesPolicy: text(service, "loadBalancerSourceRangesPolicy")}
+		switch {
+		case has(service, "loadBalancerSourceRanges"):
+			list = append(list, serviceGuards(source, service, mode)...)
+		case o.Kind == "CiliumGatewayClassConfig": // it has a default for the policy, also without ranges
+		case protections.LimitsClients(o.Content):
+			list = append(list, guard{kind: allowList, source: source})
+		case r.gateway == nil:
+			list = append(list, guardsIn(source, encode(o.Content))...)
+		}
+		if !isOnLAN(service, "LoadBalancer") && !mentions(encode(o.Content), "hostnetwork hostport") {
+			list = append(list, guard{kind: private, source: source})
+		}
+	}
+	if r.gateway != nil && gatewayAnnotation(r.gateway, "networking.istio.io/service-type") == "ClusterIP" {
+		list = append(list, guard{kind: private, source: r.gateway.String()})
+	}
+	return list
+}
+
+// serviceTemplate returns what parameters say about the spec of a Gateway's Service.
+func serviceTemplate(o *object) (list []any) {
+	for _, path := range []string{"*.kubernetes.envoyService", "*.kubernetes.envoyService.patch.value.spec", "*.service", "service"} {
+		list = append(list, at(o.spec(), path)...)
+	}
+	var overlay any
+	if safeyaml.UnmarshalStrict([]byte(text(o.Content, "data.service")), &overlay) == nil { // Istio's ConfigMap
+		list = append(list, at(overlay, "spec")...)
+	}
+	return list
+}
+
+// proxyGuards reads the defaults in the ConfigMaps of nginx and HAProxy, and reports a controller whose configuration is unknown.
+func (s *survey) proxyGuards(r *route, proxies []*proxy) (list []guard) {
+	isConfiguredByObjects := mentions(r.controller, "envoy cilium istio kgateway")
+	switch {
+	case r.hasMoved():
+	case r.gateway != nil && r.class == nil && r.className != "istio":
+		s.report.add(NotChecked, "the class of "+r.gateway.String(), notInInput)
+	case len(proxies) == 0 && !isConfiguredByObjects:
+		s.report.add(NotChecked, "the controller "+cmp.Or(r.controller, "of the default class"), "its own configuration was not read, "+
+			"and may protect all its routes; add its workload, Service and ConfigMaps to the input, or look at them yourself")
+	}
+	for _, p := range proxies {
+		for key, value := range p.options {
+			isDefault := mentions(key, "snippet source-range config-frontend config-backend") || isOneOf(key, `global-auth-url block-cidrs
+				block-user-agents enable-modsecurity allow-list deny-list whitelist blacklist auth-type auth-url
+				auth-secret client-ca oauth`)
+			if isDefault && value != "" && value != "false" && !r.overrides(key) {
+				list = append(list, settingGuards("the option "+key+" of "+p.String(), key, value)...)
+			}
+		}
+	}
+	return list
+}
+
+// overrides reports whether an Ingress replaces a default of ingress-nginx.
+func (r *route) overrides(option string) bool {
+	switch option {
+	case "global-auth-url":
+		return r.Annotations[nginx+"enable-global-auth"] == "false"
+	case "whitelist-source-range", "allowlist-source-range":
+		return r.Annotations[nginx+"whitelist-source-range"]+r.Annotations[nginx+"allowlist-source-range"] != ""
+	}
+	return false
+}
+
+// checkUnused reports the protections whose routes the input lacks, as it does if they come from a chart.
+func (s *survey) checkUnused() {
+	for _, p := range s.policies {
+		if s.used[p.String()] {
+			continue
+		}
+		for _, g := range p.guards(&route{}) {
+			if g.kind == filter {
+				s.checkGuard(&route{object: p.object}, g)
+			} else {
+				s.report.add(Open, p, "is %s for routes or pods that were not found; add those to the input or, if it is for "+
+					"traffic between pods, first write a NetworkPolicy", g.kind)
+			}
+		}
+	}
+	for _, o := range s.extensions {
+		mayProtect := mentions(o.Kind, "middleware plugin envoyconfig filter") && len(guardsIn("", encode(o.Content))) > 0
+		isPolicy := slices.ContainsFunc(s.policies, func(p policy) bool { return p.object == o })
+		if mayProtect && !isPolicy && !s.used[o.String()] && !has(o.spec(), "chain", "headers") {
+			s.report.add(NotChecked, o, "may protect routes that were not found; add those to the input, or look at it yourself")
+		}
+	}
+}
+
+// checkClasses reports the Ingresses that another class's address would reach.
+func (s *survey) checkClasses() {
+	byEntrance := map[string][]string{}
+	list := slices.DeleteFunc(slices.Clone(s.routes), func(r *route) bool { return r.resource != ingressResource || r.className == "" })
+	for _, r := range list {
+		if key := r.entrance(); !slices.Contains(byEntrance[key], r.className) {
+			byEntrance[key] = append(byEntrance[key], r.className)
+		}
+	}
+	for _, r := range list {
+		others := slices.DeleteFunc(slices.Clone(byEntrance[r.entrance()]), func(name string) bool { return name == r.className })
+		if len(others) > 0 && !mentions(r.className, publicNames) && !r.replaces(guard{kind: private}) {
+			s.report.add(Open, r, "its class %s would share an address with the class %s; first annotate the IngressClass %[1]s with "+
+				"metallb.io/loadBalancerIPs: ADDRESS", r.className, slices.Min(others))
+		}
+	}
+}
+
+// checkTunnel reports the lists of addresses that would see a tunnel instead of its clients.
+func (s *survey) checkTunnel(r *route) {
+	if len(s.settings.Ingress.TrustedProxies.Prefixes()) > 0 || len(r.annotated(allowNames+" denylist-source-range")) == 0 {
+		return
+	}
+	detects := func(o *object) bool { return r.gateway != nil && has(o.spec(), "clientIPDetection") }
+	if slices.ContainsFunc(s.extensions, detects) || slices.ContainsFunc(proxiesOf(s.proxies, r), (*proxy).trustsHeaders) {
+		s.report.add(Open, r, "its list of addresses would see the tunnel or proxy in front, and not the client; first put that proxy "+
+			"into the setting ingress-trusted-proxies")
+	}
+}
+
+// checkPaths reports the protected paths that would match less than before, and so leave requests to an unprotected Ingress.
+func (s *survey) checkPaths(r *route) {
+	ing, ok := r.typed.(*networkingv1.Ingress)
+	if !ok || !r.isProtected() || ing.Annotations[nginx+"use-regex"] == "true" {
+		return
+	}
+	i := slices.IndexFunc(s.routes, func(other *route) bool {
+		sameBackend := slices.ContainsFunc(other.backends, func(svc *object) bool { return slices.Contains(r.backends, svc) })
+		return sameBackend && other.className == r.className && other.sharesHost(r) && !other.isProtected()
+	})
+	for _, p := range at(r.spec(), "rules.http.paths") {
+		path := cmp.Or(text(p, "path"), "/")
+		kind := text(p, "pathType")
+		byCharacters := kind == "ImplementationSpecific" || kind == "Prefix" && mentions(r.controller, "traefik")
+		if i >= 0 && byCharacters && !strings.HasSuffix(path, "/") {
+			s.report.add(Open, r, "its path %s would not match %[1]s.php, which %s serves unprotected; first give it the pathType "+
+				`ImplementationSpecific and the annotation %suse-regex: "true"`, path, s.routes[i].object, nginx)
+		}
+	}
+}

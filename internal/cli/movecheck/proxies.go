@@ -1,0 +1,242 @@
+package movecheck
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/wherry-project/wherry/internal/base/safeyaml"
+)
+
+// proxy is a workload of another ingress controller. Its own configuration may protect all its routes.
+type proxy struct {
+	*object
+	program *program
+	// options has the flags, variables and entries of its configuration, with keys in lower case such as entrypoints.web.address.
+	options  map[string]string
+	services []*object
+}
+
+func findProxies(c *cluster, r *report) (list []*proxy) {
+	for _, o := range c.objects {
+		program := programOf(o)
+		if o.pod == nil || program == nil || !isOneOf(program.name, "ingress-nginx NGINX Traefik HAProxy Kong APISIX Contour") {
+			continue
+		}
+		p := &proxy{object: o, program: program, options: map[string]string{}}
+		p.services = c.filter(func(svc *object) bool { return leadsTo(svc, o) })
+		p.readFlags(program.container(o))
+		p.readConfigMap(c, r)
+		if program.name == "Traefik" {
+			p.readTraefikFiles(c, r)
+		}
+		list = append(list, p)
+	}
+	return list
+}
+
+func (p *proxy) readFlags(container *corev1.Container) {
+	for _, v := range container.Env {
+		p.readVariable(v.Name, cmp.Or(v.Value, "$"+v.Name))
+	}
+	var key string
+	for _, word := range slices.Concat(container.Command, container.Args) {
+		value := word
+		if strings.HasPrefix(word, "-") {
+			key, value, _ = strings.Cut(strings.TrimLeft(word, "-"), "=")
+		}
+		p.set(key, strings.ReplaceAll(value, "$(POD_NAMESPACE)", p.Namespace))
+	}
+}
+
+func (p *proxy) readVariable(name, value string) {
+	if key, ok := strings.CutPrefix(name, "TRAEFIK_"); ok {
+		p.set(strings.ReplaceAll(key, "_", "."), value)
+	}
+}
+
+// set adds a tree of values. Commas join the elements of lists.
+func (p *proxy) set(key string, tree any) {
+	key, _, _ = strings.Cut(strings.ToLower(strings.TrimPrefix(key, ".")), "[")
+	for _, value := range at(tree, "") {
+		fields, isObject := value.(map[string]any)
+		for name, field := range fields {
+			p.set(key+"."+name, field)
+		}
+		if !isObject {
+			p.options[key] = strings.TrimPrefix(p.options[key]+","+fmt.Sprint(value), ",")
+		}
+	}
+}
+
+// configMap returns the data of a ConfigMap of the proxy's configuration.
+func configMap(c *cluster, namespace, name string, r *report) map[string]any {
+	o := c.get("configmaps", namespace, name)
+	if o == nil {
+		r.add(NotChecked, "ConfigMap "+namespace+"/"+name, notInInput)
+		return nil
+	}
+	data, _ := o.Content["data"].(map[string]any)
+	return data
+}
+
+func (p *proxy) readConfigMap(c *cluster, r *report) {
+	if namespace, name, ok := strings.Cut(cmp.Or(p.options["configmap"], p.options["nginx-configmaps"]), "/"); ok {
+		p.set("", configMap(c, namespace, name, r))
+	}
+}
+
+// readTraefikFiles reads the ConfigMaps that Traefik mounts or takes variables from.
+func (p *proxy) readTraefikFiles(c *cluster, r *report) {
+	const byHand = "look there for the middlewares of entry points and routers, and annotate their routes"
+	for _, from := range p.program.container(p.object).EnvFrom {
+		if from.ConfigMapRef != nil {
+			for name, value := range configMap(c, p.Namespace, from.ConfigMapRef.Name, r) {
+				p.readVariable(from.Prefix+name, fmt.Sprint(value))
+			}
+		}
+	}
+	for _, v := range p.pod.Spec.Volumes {
+		if v.ConfigMap == nil {
+			continue
+		}
+		for name, content := range configMap(c, p.Namespace, v.ConfigMap.Name, r) {
+			var tree map[string]any
+			if safeyaml.UnmarshalStrict(fmt.Append(nil, content), &tree) == nil {
+				p.set("", tree)
+			} else if mentions(name, ".toml .yml .yaml") {
+				r.add(NotChecked, p, "its file %s is not plain YAML; %s", name, byHand)
+			}
+		}
+	}
+	if len(p.keys("entrypoints.")) == 0 || len(p.keys("http.routers.")) > 0 {
+		r.add(NotChecked, p, "has entry points or routers in a file or a Secret; %s", byHand)
+	}
+}
+
+// keys returns the sorted keys of the options with a prefix.
+func (p *proxy) keys(prefix string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.options)), func(key string) bool { return !strings.HasPrefix(key, prefix) })
+}
+
+// trustsHeaders reports whether the proxy learns the client's address from another proxy.
+func (p *proxy) trustsHeaders() bool {
+	return slices.ContainsFunc(p.keys(""), func(key string) bool {
+		return mentions(key, "forwardedheaders. use-forwarded-headers enable-real-ip set-real-ip-from") && p.options[key] != "false"
+	})
+}
+
+// proxiesOf returns the proxies that serve a route. If the input does not say which do, it returns all that might.
+func proxiesOf(all []*proxy, r *route) []*proxy {
+	const instance = "app.kubernetes.io/instance"
+	var possible, certain []*proxy
+	for _, p := range all {
+		isOtherProgram := (r.class != nil || r.isForeign()) && !mentions(r.controller, p.program.controller)
+		ownClass := cmp.Or(p.options["providers.kubernetesingress.ingressclass"], p.options["ingress-class"])
+		if r.isForeign() {
+			ownClass = p.options["providers.kubernetescrd.ingressclass"]
+		}
+		sameRelease := r.class != nil && p.Labels[instance] != "" && p.Labels[instance] == r.class.Labels[instance]
+		namesClass := r.className != "" && r.gateway == nil && ownClass == r.className
+		namesController := r.controller != "" && p.options["controller-class"] == r.controller
+		switch {
+		case r.gateway != nil && p.program.name == "ingress-nginx":
+		case sameRelease, namesClass, namesController:
+			certain = append(certain, p)
+		case !isOtherProgram, r.hasMoved():
+			possible = append(possible, p)
+		}
+	}
+	if len(certain) > 0 {
+		return certain
+	}
+	return possible
+}
+
+// front returns the Services and the pods through which clients reach a route.
+func front(c *cluster, r *route, proxies []*proxy) (services []*object, pods []metav1.ObjectMeta) {
+	for _, p := range proxies {
+		services = append(services, p.services...)
+		pods = append(pods, metav1.ObjectMeta{Namespace: p.Namespace, Labels: p.pod.Labels})
+	}
+	generated := slices.DeleteFunc(slices.Clone(c.byResource["services"]), func(svc *object) bool { return !isFrontOf(svc, r) })
+	pods = append(pods, c.podsBehind(generated)...)
+	if mentions(r.controller, "cilium") || r.hasMoved() {
+		pods = append(pods, metav1.ObjectMeta{Labels: labels.Set{"reserved.ingress": ""}})
+	}
+	if g := r.gateway; g != nil { // manifests lack the pods that a controller creates for a Gateway
+		pods = append(pods, metav1.ObjectMeta{Namespace: g.Namespace, Labels: labels.Set{
+			gatewayName: g.Name, envoyGatewayName: g.Name, envoyGatewayNamespace: g.Namespace, "app.kubernetes.io/name": "envoy",
+		}})
+	}
+	for _, g := range istioGateways(c, r) {
+		for _, selector := range at(g.spec(), "selector") {
+			fields, _ := selector.(map[string]any)
+			set := labels.Set{}
+			for key, value := range fields {
+				set[key] = fmt.Sprint(value)
+			}
+			pods = append(pods, metav1.ObjectMeta{Namespace: g.Namespace, Labels: set})
+		}
+	}
+	return append(services, generated...), pods
+}
+
+// The labels of the Services and pods that controllers create for a Gateway.
+const (
+	gatewayName           = "gateway.networking.k8s.io/gateway-name"
+	envoyGatewayName      = "gateway.envoyproxy.io/owning-gateway-name"
+	envoyGatewayNamespace = "gateway.envoyproxy.io/owning-gateway-namespace"
+)
+
+// isFrontOf reports whether a Service is that of a route's Gateway, or of Istio's or Cilium's ingress.
+func isFrontOf(svc *object, r *route) bool {
+	switch {
+	case r.gateway != nil:
+		name := cmp.Or(svc.Labels[gatewayName], svc.Labels[envoyGatewayName], svc.Labels["io.cilium.gateway/owning-gateway"])
+		return name == r.gateway.Name && cmp.Or(svc.Labels[envoyGatewayNamespace], svc.Namespace) == r.gateway.Namespace
+	case mentions(r.controller, "istio"):
+		return mentions(svc.Labels["istio"], "ingress gateway")
+	}
+	return mentions(r.controller, "cilium") && isOneOf(svc.Name, "cilium-ingress cilium-ingress-"+r.Name)
+}
+
+// istioGateways returns the Gateways of a VirtualService.
+func istioGateways(c *cluster, r *route) []*object {
+	names := texts(r.spec(), "gateways")
+	return slices.DeleteFunc(slices.Clone(c.byResource["gateways.networking.istio.io"]), func(g *object) bool {
+		return !slices.Contains(names, g.Name) && !slices.Contains(names, g.Namespace+"/"+g.Name)
+	})
+}
+
+// serviceGuards returns the limits on the clients of a proxy's Service. spec may also be a template for the Service.
+func serviceGuards(source string, spec any, annotations map[string]string) []guard {
+	kind := allowList
+	if strings.EqualFold(annotations[ciliumRangesPolicy], "deny") {
+		kind = denyList
+	}
+	ranges := append(texts(spec, "loadBalancerSourceRanges"), annotations[corev1.AnnotationLoadBalancerSourceRangesKey])
+	return listGuards(kind, source, ranges...)
+}
+
+const ciliumRangesPolicy = "service.cilium.io/src-ranges-policy"
+
+// isOnLAN reports whether other machines can reach a Service without a tunnel.
+func isOnLAN(spec any, defaultType string) bool {
+	if staysInstalled(text(spec, "loadBalancerClass")) {
+		return false
+	}
+	return cmp.Or(text(spec, "type"), defaultType) != "ClusterIP" || has(spec, "externalIPs")
+}
+
+// isOnLAN reports whether the proxy listens on its nodes' addresses.
+func (p *proxy) isOnLAN() bool {
+	hasHostPort := func(port corev1.ContainerPort) bool { return port.HostPort != 0 }
+	return p.pod.Spec.HostNetwork || slices.ContainsFunc(p.program.container(p.object).Ports, hasHostPort)
+}

@@ -1,0 +1,149 @@
+package movecheck
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/wherry-project/wherry/internal/api/support"
+	"github.com/wherry-project/wherry/internal/routing"
+)
+
+const (
+	nginx      = "nginx.ingress.kubernetes.io/"
+	allowNames = "allowlist-source-range whitelist-source-range"
+)
+
+// annotated returns the values of some annotations on a route, its listener, its Gateway or its IngressClass. They need not be
+// valid, because an invalid protection closes the route.
+func (r *route) annotated(names string) (values []string) {
+	holders := []*object{r.object}
+	if r.gateway != nil {
+		holders = append(holders, r.owner, r.gateway)
+	} else if r.class != nil {
+		holders = append(holders, r.class)
+	}
+	for name := range strings.FieldsSeq(names) {
+		for _, o := range holders {
+			values = append(values, o.Annotations[nginx+name])
+		}
+		if r.owner != nil {
+			values = append(values, r.owner.Annotations[r.listener+".listener.wherry.dev/"+name])
+		}
+	}
+	return slices.DeleteFunc(values, func(value string) bool { return value == "" })
+}
+
+// gatewayAnnotation returns an annotation for the Service of a Gateway.
+func gatewayAnnotation(o *object, key string) string {
+	value, _, _ := unstructured.NestedString(o.spec(), "infrastructure", "annotations", key) // empty if it is no text
+	return cmp.Or(value, o.Annotations[key])
+}
+
+// fixedAddresses returns the addresses that a Service, a Gateway or an IngressClass asks for.
+func fixedAddresses(o *object) []string {
+	list := texts(o.spec(), "loadBalancerIP", "addresses.value")
+	for _, key := range support.AddressAnnotations {
+		list = append(list, gatewayAnnotation(o, key))
+	}
+	return splitList(strings.Join(list, ","))
+}
+
+// entrance identifies the address at which an Ingress would be served. It is empty for the common address.
+func (r *route) entrance() string {
+	if r.class == nil {
+		return ""
+	}
+	return cmp.Or(r.class.Annotations[routing.GatewayAnnotation], strings.Join(fixedAddresses(r.class), ","))
+}
+
+// allowLists returns the lists in all of which a client would have to be.
+func (r *route) allowLists() []string {
+	lists := r.annotated(allowNames)
+	if r.gateway != nil {
+		lists = append(lists, gatewayAnnotation(r.gateway, corev1.AnnotationLoadBalancerSourceRangesKey))
+	} else if r.class != nil && len(fixedAddresses(r.class)) > 0 {
+		lists = append(lists, r.class.Annotations[corev1.AnnotationLoadBalancerSourceRangesKey])
+	}
+	return slices.DeleteFunc(lists, func(list string) bool { return len(listGuards(allowList, "", list)) == 0 })
+}
+
+func (r *route) hasLogin() bool {
+	rules := at(r.spec(), "rules")
+	isOpen := func(rule any) bool { return !has(rule, "filters.externalAuth") }
+	return len(r.annotated("auth-url auth-secret")) > 0 || len(rules) > 0 && !slices.ContainsFunc(rules, isOpen)
+}
+
+func (r *route) demandsCertificate() bool {
+	if r.gateway == nil || r.protocol != "HTTPS" {
+		return false
+	}
+	validation := at(r.gateway.spec(), "tls.frontend.default.validation")
+	for _, port := range at(r.gateway.spec(), "tls.frontend.perPort") {
+		if text(port, "port") == r.port {
+			validation = at(port, "tls.validation")
+		}
+	}
+	return len(validation) > 0 && text(validation, "mode") != "AllowInsecureFallback"
+}
+
+// isProtected reports whether the route would refuse strangers on Wherry.
+func (r *route) isProtected() bool {
+	return r.hasLogin() || len(r.allowLists()) > 0 || r.demandsCertificate()
+}
+
+// replaces reports whether the route would have a protection of the guard's kind on Wherry, which admits no further networks.
+func (r *route) replaces(g guard) bool {
+	switch g.kind {
+	case login:
+		return r.hasLogin()
+	case certificate:
+		return r.demandsCertificate()
+	case allowList, private:
+		isNoWider := func(list string) bool { return g.networks == nil || within(parseNetworks(list), g.networks) }
+		return slices.ContainsFunc(r.allowLists(), isNoWider)
+	case denyList:
+		lists := r.annotated("denylist-source-range")
+		return len(lists) > 0 && within(g.networks, parseNetworks(strings.Join(lists, ",")))
+	}
+	return r.isProtected()
+}
+
+// remedy says how to make replaces true.
+func (r *route) remedy(g guard) string {
+	annotate := "annotate it with " + nginx
+	if r.isForeign() {
+		annotate = "write an Ingress or a route for it, with the annotation " + nginx
+	}
+	networks := "NETWORKS"
+	if len(g.networks) > 0 {
+		networks = strings.ReplaceAll(strings.Trim(fmt.Sprint(g.networks), "[]"), " ", ",")
+	}
+	switch g.kind {
+	case login:
+		return annotate + loginAnnotations(g)
+	case certificate:
+		return "serve it only by HTTPS listeners of a Gateway with spec.tls.frontend"
+	case allowList, private:
+		return annotate + "allowlist-source-range: " + networks
+	case denyList:
+		return annotate + "denylist-source-range: " + networks
+	}
+	return "see whom that refuses, and " + annotate + "auth-url or allowlist-source-range"
+}
+
+func loginAnnotations(g guard) string {
+	server, err := url.Parse(g.server)
+	switch {
+	case err != nil || server.Host == "":
+		return "auth-url (a login server), or auth-type and auth-secret (passwords)"
+	case g.forwards:
+		return "auth-url: " + server.Redacted() + ` and wherry.dev/auth-forward: "true"`
+	}
+	return "auth-url: " + server.Redacted() + " and its auth-signin"
+}

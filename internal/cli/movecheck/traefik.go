@@ -1,0 +1,186 @@
+package movecheck
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+)
+
+const (
+	traefikRouter = "traefik.ingress.kubernetes.io/router."
+	// harmlessMiddlewares lists the types of middlewares that refuse nobody.
+	harmlessMiddlewares = `addprefix buffering circuitbreaker compress contenttype encodedcharacters errors grpcweb headers
+		passtlsclientcert redirectregex redirectscheme replacepath replacepathregex retry stripprefix stripprefixregex`
+)
+
+// traefik resolves the middlewares and TLS options of one route.
+type traefik struct {
+	objects []*object // of Traefik's API groups
+	proxies []*proxy
+	seen    map[*object]bool // a chain may contain itself
+}
+
+// guards returns the guards of the route itself, and those of its entry points.
+func (t *traefik) guards(r *route) (list []guard) {
+	names := splitList(r.Annotations[traefikRouter+"middlewares"])
+	options := splitList(r.Annotations[traefikRouter+"tls.options"])
+	for _, svc := range r.backends {
+		names = append(names, splitList(svc.Annotations["traefik.ingress.kubernetes.io/service.middlewares"])...)
+	}
+	for _, ref := range extensionRefs(r) {
+		if text(ref, "kind") == "Middleware" {
+			names = append(names, qualified(r.Namespace, ref)...)
+		}
+	}
+	if mentions(r.group, "traefik") {
+		names = append(names, qualified(r.Namespace, at(r.spec(), "routes.middlewares")...)...)
+		options = append(options, qualified(r.Namespace, at(r.spec(), "tls.options")...)...)
+		if mentions(strings.Join(texts(r.spec(), "routes.match"), " "), "clientip(") {
+			list = append(list, guard{kind: allowList, source: "its match by ClientIP"})
+		}
+	}
+	wanted := append(splitList(r.Annotations[traefikRouter+"entrypoints"]), texts(r.spec(), "entryPoints")...)
+	isUsual := func(name string) bool {
+		return isOneOf(name, "web websecure http https") || mentions(name, publicNames)
+	}
+	if len(wanted) > 0 && !slices.ContainsFunc(wanted, isUsual) && isOneOf(r.Kind, "Ingress IngressRoute") {
+		list = append(list, guard{kind: private, source: "Traefik's entry point " + wanted[0]})
+	}
+	for _, p := range t.proxies {
+		for _, prefix := range entryPoints(p, wanted, r.port) {
+			names = append(names, splitList(p.options[prefix+"http.middlewares"])...)
+			options = append(options, splitList(p.options[prefix+"http.tls.options"])...)
+		}
+	}
+	return slices.Concat(list, t.middlewares(names), t.tlsGuards(r, options))
+}
+
+func splitList(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
+
+// qualified returns the names by which annotations and flags would mean the objects of some references.
+func qualified(namespace string, refs ...any) (names []string) {
+	for _, ref := range refs {
+		name := text(ref, "name")
+		if !strings.Contains(name, "@") {
+			name = cmp.Or(text(ref, "namespace"), namespace) + "-" + name + "@kubernetescrd"
+		}
+		names = append(names, name)
+	}
+	return names
+}
+
+// entryPoints returns the prefixes of the options of a route's entry points. A route that names none is on all; a listener is on the
+// entry point with its port.
+func entryPoints(p *proxy, wanted []string, port string) []string {
+	var all, chosen []string
+	for _, key := range p.keys("entrypoints.") {
+		name := strings.Split(key, ".")[1]
+		prefix := "entrypoints." + name + "."
+		all = append(all, prefix)
+		hasPort := port != "" && strings.HasSuffix(strings.TrimSuffix(p.options[prefix+"address"], "/tcp"), ":"+port)
+		if hasPort || slices.ContainsFunc(wanted, func(w string) bool { return strings.EqualFold(w, name) }) {
+			chosen = append(chosen, prefix)
+		}
+	}
+	if len(wanted)+len(chosen) == 0 {
+		return slices.Compact(all)
+	}
+	return slices.Compact(chosen)
+}
+
+// find returns the objects with a qualified name. The name is ambiguous, because a namespace may contain hyphens.
+func (t *traefik) find(kind, name string) []*object {
+	return slices.DeleteFunc(slices.Clone(t.objects), func(o *object) bool {
+		return !strings.HasPrefix(o.Kind, kind) || o.Namespace+"-"+o.Name+"@kubernetescrd" != name
+	})
+}
+
+func (t *traefik) middlewares(names []string) (list []guard) {
+	for _, name := range names {
+		found := t.find("Middleware", name)
+		if len(found) == 0 {
+			list = append(list, t.fileMiddleware(name)...)
+		}
+		for _, o := range found {
+			if !t.seen[o] {
+				t.seen[o] = true
+				list = append(list, middlewareGuards(o)...)
+				list = append(list, t.middlewares(qualified(o.Namespace, at(o.spec(), "chain.middlewares")...))...)
+			}
+		}
+	}
+	return list
+}
+
+// fileMiddleware returns the guards of a middleware that is no object.
+func (t *traefik) fileMiddleware(name string) (list []guard) {
+	prefix := "http.middlewares." + strings.ToLower(strings.TrimSuffix(name, "@file")) + "."
+	var keys []string
+	for _, p := range t.proxies {
+		keys = append(keys, p.keys(prefix)...)
+	}
+	if len(keys) == 0 {
+		return []guard{{kind: unknown, source: "the middleware " + name + ", which was not read"}}
+	}
+	for _, key := range keys {
+		if kind, _, _ := strings.Cut(strings.TrimPrefix(key, prefix), "."); !isOneOf(kind, harmlessMiddlewares) {
+			list = append(list, guardsOrUnknown("the middleware "+name, kind)...)
+		}
+	}
+	return list
+}
+
+// middlewareGuards does not follow chains.
+func middlewareGuards(o *object) (list []guard) {
+	for _, kind := range slices.Sorted(maps.Keys(o.spec())) {
+		switch config := o.spec()[kind]; {
+		case kind == "chain", isOneOf(strings.ToLower(kind), harmlessMiddlewares):
+		case kind == "forwardAuth":
+			list = append(list, guard{kind: login, source: o.String(), server: text(config, "address"), forwards: true})
+		case has(config, "sourceRange"):
+			list = append(list, listGuards(allowList, o.String(), texts(config, "sourceRange")...)...)
+		case kind == "plugin": // its name says more than its options, which have keys and lists for other purposes
+			plugins, _ := config.(map[string]any)
+			for name, options := range plugins {
+				if mentions(encode(options), "robots crowdsec") {
+					list = append(list, guard{kind: filter, source: o.String()})
+				} else {
+					list = append(list, guardsOrUnknown(o.String(), name)...)
+				}
+			}
+		default:
+			list = append(list, guardsOrUnknown(o.String(), kind)...)
+		}
+	}
+	return list
+}
+
+func (t *traefik) tlsGuards(r *route, names []string) (list []guard) {
+	names = slices.DeleteFunc(names, func(name string) bool { return name == "default" })
+	var options []*object
+	for _, name := range names {
+		found := t.find("TLSOption", name)
+		options = append(options, found...)
+		if len(found) == 0 {
+			list = append(list, guard{kind: unknown, source: "the TLS options " + name + ", which were not read"})
+		}
+	}
+	mayBeTraefiks := r.class == nil || r.hasMoved() || mentions(r.controller, "traefik")
+	for _, o := range t.objects {
+		if len(names) == 0 && mayBeTraefiks && o.Kind == "TLSOption" && o.Name == "default" {
+			options = append(options, o)
+		}
+	}
+	for _, o := range options {
+		if strings.HasPrefix(text(o.spec(), "clientAuth.clientAuthType"), "Require") {
+			list = append(list, guard{kind: certificate, source: o.String()})
+		}
+	}
+	for _, p := range t.proxies {
+		if len(p.keys("tls.options.default.clientauth.")) > 0 {
+			list = append(list, guard{kind: certificate, source: "the default TLS options of " + p.String()})
+		}
+	}
+	return list
+}
