@@ -233,7 +233,7 @@ suite_gateway() {
 	fi
 	if [[ -z $RUN || $RUN == Test* ]]; then
 		older=$("$GO" -C / mod download -json sigs.k8s.io/gateway-api@v1.2.1 | sed -n 's/.*"Dir": "\(.*\)",/\1/p')
-		WHERRY_OLDER_GATEWAY_API=$older gotest 60m "${RUN:-^TestGateway(Isolation|Definitions|Tenants)$}" ./e2e/suites
+		WHERRY_OLDER_GATEWAY_API=$older gotest 60m "${RUN:-^TestGateway(Isolation|Definitions|Tenants|ProtectionsAndClasses)$}" ./e2e/suites
 	fi
 }
 
