@@ -77,6 +77,9 @@ type ContainerConfig struct {
 	CapDrop []string `json:"capDrop,omitempty"`
 	// Privileged grants all capabilities and devices and disables masked paths and seccomp.
 	Privileged bool `json:"privileged,omitempty"`
+	// HostCgroups leaves the container in the host's cgroup namespace, where it can see and change all cgroups. It has no effect with
+	// cgroup v1, or in a user namespace.
+	HostCgroups bool `json:"hostCgroups,omitempty"`
 	// NoNewPrivileges prevents programs from gaining privileges through set-uid files.
 	NoNewPrivileges bool `json:"noNewPrivileges,omitempty"`
 	// Seccomp is SeccompDefault (also if empty), SeccompUnconfined, or the

@@ -92,6 +92,7 @@ func (i podInstance) release(pod *corev1.Pod, discard bool) error {
 // applyDockerSettings makes the container of a Compose service look like a Docker container.
 func applyDockerSettings(docker projects.Container, cfg *runtime.ContainerConfig) {
 	cfg.DockerEnv = true
+	cfg.HostCgroups = false // even if privileged: Docker in Docker, and systemd, rearrange all cgroups that they see
 	cfg.Resources.Pids = docker.Pids[cfg.Name]
 	cfg.Resources.Unified = map[string]string{"memory.oom.group": "0"} // the kernel kills one process, not the container
 }

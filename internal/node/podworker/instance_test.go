@@ -99,3 +99,30 @@ func TestAnnotationsReachTheRuntime(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyPrivilegedPodsGetTheHostsCgroups(t *testing.T) {
+	for _, tt := range []struct {
+		name             string
+		annotations      map[string]string
+		privileged, want bool
+	}{
+		{name: "pod"},
+		{name: "privileged pod", privileged: true, want: true},
+		{name: "privileged Compose service", annotations: map[string]string{projects.ContainerAnnotation: "{}"}, privileged: true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				pod := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+				pod.Annotations = tt.annotations
+				pod.Spec.Containers[0].SecurityContext = &corev1.SecurityContext{Privileged: &tt.privileged}
+				w := b.run(pod)
+				b.is(pod, "Running Ready | a Running ready")
+				c := &container{name: "a", image: &images.Image{}}
+				cfg, err := w.starter.configs.container(b.t.Context(), &podRecord{pod: pod.DeepCopy()}, &pod.Spec.Containers[0], c)
+				if err != nil || cfg.HostCgroups != tt.want {
+					b.t.Errorf("HostCgroups is %v, want %v; error: %v", cfg.HostCgroups, tt.want, err)
+				}
+			})
+		})
+	}
+}

@@ -404,6 +404,7 @@ func applySecurity(
 		}
 	}
 	cfg.Privileged = ptr.Deref(sc.Privileged, false)
+	cfg.HostCgroups = cfg.Privileged // as with containerd; monitoring agents count on it
 	cfg.UnmaskedProc = ptr.Deref(sc.ProcMount, "") == corev1.UnmaskedProcMount
 	cfg.ReadOnlyRoot = ptr.Deref(sc.ReadOnlyRootFilesystem, false)
 	cfg.NoNewPrivileges = sc.AllowPrivilegeEscalation != nil && !*sc.AllowPrivilegeEscalation

@@ -37,7 +37,7 @@ func newSpec(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string, users u
 		Linux: &specs.Linux{
 			CgroupsPath: l.Cgroup,
 			Resources:   resources(cfg),
-			Namespaces:  namespaces(l),
+			Namespaces:  namespaces(l, cfg),
 			// Later mounts of the host propagate to the container; see isolate.
 			RootfsPropagation: "rslave",
 		},
@@ -72,7 +72,7 @@ func maskedPaths() []string {
 
 // namespaces returns the container's namespaces. Its UTS and IPC namespaces are those of podrun,
 // which are the pod's.
-func namespaces(l *shim.Launch) []specs.LinuxNamespace {
+func namespaces(l *shim.Launch, cfg runtime.ContainerConfig) []specs.LinuxNamespace {
 	ns := []specs.LinuxNamespace{{Type: specs.MountNamespace}}
 	if l.NetNS != "" {
 		ns = append(ns, specs.LinuxNamespace{Type: specs.NetworkNamespace, Path: l.NetNS})
@@ -84,12 +84,14 @@ func namespaces(l *shim.Launch) []specs.LinuxNamespace {
 	default:
 		ns = append(ns, specs.LinuxNamespace{Type: specs.PIDNamespace})
 	}
-	if unifiedCgroups() {
+	if unifiedCgroups() && !sharesCgroups(cfg) {
 		// With cgroup v1 the container sees its own cgroup through bind mounts.
 		ns = append(ns, specs.LinuxNamespace{Type: specs.CgroupNamespace})
 	}
 	return ns
 }
+
+func sharesCgroups(cfg runtime.ContainerConfig) bool { return cfg.HostCgroups && cfg.FirstID == 0 }
 
 func unifiedCgroups() bool {
 	var fs unix.Statfs_t
@@ -112,10 +114,16 @@ func mounts(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string, users us
 		partOfDev := m.Type == "devpts" || m.Type == "mqueue"
 		return partOfDev && mountsAt(cfg, "/dev")
 	})
-	if i := slices.IndexFunc(all, func(m specs.Mount) bool { return m.Type == "cgroup" }); i >= 0 && !unifiedCgroups() {
-		var err error
-		if all[i], err = cgroupTree(l, cfg.Privileged); err != nil {
-			return nil, err
+	if i := slices.IndexFunc(all, func(m specs.Mount) bool { return m.Type == "cgroup" }); i >= 0 {
+		switch {
+		case !unifiedCgroups():
+			var err error
+			if all[i], err = cgroupTree(l, cfg.Privileged); err != nil {
+				return nil, err
+			}
+		case sharesCgroups(cfg):
+			// A new mount in the host's cgroup namespace would reset options such as nsdelegate for the whole machine.
+			all[i] = specs.Mount{Destination: "/sys/fs/cgroup", Type: "bind", Source: "/sys/fs/cgroup", Options: []string{"bind", "private"}}
 		}
 	}
 	fromImage, err := imageVolumes(l.Dir, rootfs, volumes, users)
