@@ -124,6 +124,7 @@ func (j *job) ownMember() string {
 // startMember gives controld its identity with a subcommand, and starts it.
 func (j *job) startMember(ctx context.Context, stdin string, args ...string) (admin, error) {
 	defer j.Progress("starting controld")()
+	j.openFirewalld(ctx)
 	address, _, _ := strings.Cut(j.advertised.Address, ",") // only a node has two addresses
 	keys := j.fileKeys(&j.member, map[string]string{
 		"advertise-address": address,

@@ -96,7 +96,7 @@ func checks() []check {
 		{"kernel", (*exam).kernel},
 		{"others", (*exam).others},
 		{"ports", (*exam).ports},
-		{"firewall", (*exam).firewall},
+		{Firewall, (*exam).firewall},
 		{"disk", (*exam).disk},
 		{"volumes", (*exam).volumes},
 		{Replicas, (*exam).replicas},

@@ -147,7 +147,7 @@ func TestFindings(t *testing.T) {
 
 		{"a member beside k3s", process("k3s", "1", "", ""), controlOnly, "warning (others): k3s…stop it"},
 		{"firewalld", files{"etc/systemd/system/multi-user.target.wants/firewalld.service": "->x",
-			"etc/firewalld/zones/public.xml": "7443"}, nil, "warning (firewall)…--permanent --add-port=6443/tcp`"},
+			"etc/firewalld/zones/public.xml": "7443"}, joined, "warning (firewall)…--permanent --add-port=6443/tcp`"},
 		{"k3s", process("k3s-server", "1", "", ""), nil, "problem (others): k3s"},
 		{"a stopped k3s", files{"etc/systemd/system/multi-user.target.wants/k3s-agent.service": "->x"}, nil,
 			"problem (others)…disable --now k3s-agent`"},

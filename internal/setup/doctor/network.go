@@ -54,31 +54,44 @@ func (e *exam) daemonPorts(program string, r Role) {
 	}
 }
 
+// Firewall names the check of the machine's firewalls.
+const Firewall = "firewall"
+
 func (e *exam) firewall() {
 	e.podFirewall()
 	if !e.Member.Wanted {
 		return
 	}
-	ufw := strings.Contains("\n"+e.files.read("/etc/ufw/ufw.conf"), "\nENABLED=yes")
-	firewalld := e.files.enabled("firewalld")
-	rules := e.files.read("/etc/ufw/user.rules")
-	for _, zone := range e.files.glob("/etc/firewalld/zones/*.xml") {
-		rules += e.files.read(zone)
-	}
 	var commands []string
-	for _, port := range e.Member.Ports {
-		switch {
-		case strings.Contains(rules, strconv.Itoa(int(port))):
-		case ufw:
+	if strings.Contains("\n"+e.files.read("/etc/ufw/ufw.conf"), "\nENABLED=yes") {
+		for _, port := range unmentioned(e.Member.Ports, e.files.read("/etc/ufw/user.rules")) {
 			commands = append(commands, fmt.Sprintf("ufw allow %d/tcp", port))
-		case firewalld:
-			commands = append(commands,
-				fmt.Sprintf("firewall-cmd --add-port=%d/tcp; firewall-cmd --permanent --add-port=%[1]d/tcp", port))
+		}
+	}
+	if e.Member.Joined { // create and join open the ports of a new member
+		for _, port := range e.FirewalldLacks(e.Member.Ports) {
+			commands = append(commands, fmt.Sprintf("firewall-cmd --add-port=%d/tcp; firewall-cmd --permanent --add-port=%[1]d/tcp", port))
 		}
 	}
 	if len(commands) > 0 {
 		e.warn("the firewall may keep other machines from this member: run `%s`", strings.Join(commands, "; "))
 	}
+}
+
+// FirewalldLacks returns the ports for which no zone has a rule, or nil if firewalld is not enabled.
+func (m Machine) FirewalldLacks(ports []uint16) []uint16 {
+	files := rootFS{root: m.Root}
+	if !files.enabled("firewalld") {
+		return nil
+	}
+	for _, zone := range files.glob("/etc/firewalld/zones/*.xml") {
+		ports = unmentioned(ports, files.read(zone))
+	}
+	return ports
+}
+
+func unmentioned(ports []uint16, rules string) []uint16 {
+	return slices.DeleteFunc(slices.Clone(ports), func(port uint16) bool { return strings.Contains(rules, strconv.Itoa(int(port))) })
 }
 
 // own returns the advertised address with its interface and network.

@@ -1,0 +1,46 @@
+package setup
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/setup/doctor"
+)
+
+// openFirewalld lets other machines reach a new member. Ports that an administrator restricts, or closes later, stay so.
+func (j *job) openFirewalld(ctx context.Context) {
+	ports := j.host.FirewalldLacks(j.plan.Member.Ports)
+	if len(ports) == 0 || j.member.joined() || slices.Contains(j.Skip, doctor.Firewall) {
+		return
+	}
+	args := j.zoneFlag(ctx)
+	for _, port := range ports {
+		args = append(args, fmt.Sprintf("--add-port=%d/tcp", port))
+	}
+	_, err := j.host.execute(ctx, "", "firewall-cmd", args...)
+	if err == nil {
+		_, err = j.host.execute(ctx, "", "firewall-cmd", append(args, "--permanent")...)
+	}
+	command := "firewall-cmd " + strings.Join(args, " ")
+	if err != nil {
+		fmt.Fprintf(j.Warnings, "warning: open the member's ports: %v: run `%s; %[2]s --permanent`\n", err, command)
+		return
+	}
+	fmt.Fprintf(j.Out, "opened the member's ports: %s --permanent\n", command)
+}
+
+// zoneFlag selects firewalld's zone of the advertised address. It returns nil for the default zone.
+func (j *job) zoneFlag(ctx context.Context) []string {
+	for _, a := range j.host.Addresses {
+		if a.Prefix.Addr() != j.plan.Address {
+			continue
+		}
+		// The command fails for an interface without a zone.
+		if zone, err := j.host.execute(ctx, "", "firewall-cmd", "--get-zone-of-interface="+a.Interface); err == nil {
+			return []string{"--zone=" + strings.TrimSpace(zone)}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,68 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestNewMemberOpensFirewalld(t *testing.T) {
+	const both = "--add-port=6443/tcp --add-port=GRPC/tcp"
+	for _, tt := range []struct {
+		name, zone string
+		stopped    bool
+		prepare    func(*machine, *Options)
+		opened     string
+		warning    string
+	}{
+		{name: "the default zone", opened: both},
+		{name: "the interface's zone", zone: "home", opened: "--zone=home " + both},
+		{name: "firewalld is stopped", stopped: true, warning: "not running: run `firewall-cmd --add-port=6443/tcp"},
+		{name: "a node", prepare: joining},
+		{name: "skipped", prepare: func(_ *machine, o *Options) { o.Skip = append(o.Skip, "firewall") }},
+		{
+			name:    "a port has a rule",
+			prepare: func(m *machine, _ *Options) { m.write("/etc/firewalld/zones/work.xml", `<port port="6443"/>`) },
+			opened:  "--add-port=GRPC/tcp",
+		},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			m := newMachine(t)
+			unit := m.path("/etc/systemd/system/multi-user.target.wants/firewalld.service")
+			must(t, errors.Join(os.MkdirAll(filepath.Dir(unit), 0o755), os.Symlink("unit", unit)))
+			grpcPort := fmt.Sprint(m.settings(memberFile).GRPCPort)
+			var got, want []string
+			m.execute = func(ctx context.Context, stdin, program string, args ...string) (string, error) {
+				switch {
+				case program != "firewall-cmd":
+					return m.simulate(ctx, stdin, program, args...)
+				case tt.stopped:
+					return "", errors.New("not running")
+				case args[0] != "--get-zone-of-interface=eth0":
+					got = append(got, strings.ReplaceAll(strings.Join(args, " "), grpcPort, "GRPC"))
+				case tt.zone == "":
+					return "", errors.New("no zone")
+				}
+				return tt.zone + "\n", nil
+			}
+			o := m.options()
+			o.Skip = without(o.Skip, []string{"firewall"})
+			if tt.prepare != nil {
+				tt.prepare(m, &o)
+			}
+			must(t, m.run(o))
+			if text := m.warnings.String(); !strings.Contains(text, tt.warning) || tt.warning == "" && text != "" {
+				t.Errorf("the warnings are %q, want %q", text, tt.warning)
+			}
+			must(t, m.run(o)) // a repetition opens nothing
+			if tt.opened != "" {
+				want = []string{tt.opened, tt.opened + " --permanent"}
+			}
+			wantEqual(t, "the changes to firewalld", got, want)
+		})
+	}
+}
