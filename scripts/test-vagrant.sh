@@ -16,7 +16,7 @@ fi
 
 images=$(realpath "$1")
 WHERRY_PACKAGE=$(realpath "$WHERRY_PACKAGE")
-export HOME=$WORK VAGRANT_CHECKPOINT_DISABLE=1 VAGRANT_DEFAULT_PROVIDER=libvirt
+export HOME=$WORK VAGRANT_CHECKPOINT_DISABLE=1 VAGRANT_DEFAULT_PROVIDER=libvirt WHERRY_BOX=test
 cp "$(dirname "$0")/../Vagrantfile" "$WORK"
 cd "$WORK"
 
@@ -35,28 +35,30 @@ start_libvirt() {
 	libvirtd --daemon
 }
 
-# add_box adds a box with the name that the Vagrantfile uses. The box has no boot loader and needs no KVM.
+# add_box adds the box, which has no boot loader.
 add_box() {
+	local driver=qemu
+	[[ ${WHERRY_KVM:-} != 1 ]] || driver=kvm
 	mkdir box
-	qemu-img create -q -f qcow2 -b "$images/amd64/box.img" -F raw box/box.img
+	qemu-img create -q -f qcow2 -b "$images/debian13-amd64/box.img" -F raw box/box.img
 	echo '{"provider": "libvirt", "format": "qcow2", "virtual_size": 6}' >box/metadata.json
 	cat >box/Vagrantfile <<-END
 		Vagrant.configure("2") do |config|
 		  config.ssh.private_key_path = "$images/id"
 		  config.vm.boot_timeout = 900
 		  config.vm.provider "libvirt" do |libvirt|
-		    libvirt.driver = "qemu"
+		    libvirt.driver = "$driver"
 		    libvirt.cpu_mode = "custom"
 		    libvirt.cpu_model = "Westmere"
 		    libvirt.graphics_type = "none"
-		    libvirt.kernel = "$images/amd64/vmlinuz"
-		    libvirt.initrd = "$images/amd64/initrd.img"
+		    libvirt.kernel = "$images/debian13-amd64/vmlinuz"
+		    libvirt.initrd = "$images/debian13-amd64/initrd.img"
 		    libvirt.cmd_line = "net.ifnames=0 mitigations=off nokaslr tsc=unstable no_timer_check"
 		  end
 		end
 	END
 	tar -C box -cf test.box .
-	vagrant box add --name debian/bookworm64 test.box
+	vagrant box add --name "$WHERRY_BOX" test.box
 }
 
 start_libvirt
@@ -67,6 +69,17 @@ export KUBECONFIG=$WORK/.vagrant/kubeconfig
 ./wherry wait --for=condition=Ready --timeout=5m node/wherry{1,2,3}
 ./wherry get nodes -o wide
 ./wherry net check --timeout 30s --outside 192.168.56.1:53 # emulated machines are slow; the server is libvirt's dnsmasq
-timeout 10m vagrant up --no-tty wherry1 wherry2 # a second time must be harmless
+./wherry wait --for='jsonpath={.metadata.annotations.local\.wherry\.dev/replicas}=supported' --timeout=5m node --all
+
+# accepts_writes waits until the cluster has a majority.
+accepts_writes() {
+	timeout 5m sh -c "until ./wherry label namespace default --overwrite written=$SECONDS; do sleep 2; done"
+}
+
+timeout 10m vagrant halt --force wherry1
+accepts_writes
+timeout 10m vagrant halt --force
+timeout 30m vagrant up --no-tty wherry1 wherry2 # the first machine has no majority at its boot
+accepts_writes
 timeout 10m vagrant destroy --force
 echo "the Vagrantfile works with libvirt"
