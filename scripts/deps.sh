@@ -121,6 +121,7 @@ vm() {
 	need ssh openssh-client "commands on them"
 	need cpio cpio "their initial RAM disk"
 	need depmod kmod "the modules in it"
+	need xz xz-utils "unpacks the modules"
 	need curl curl "fetches web pages from them"
 	need qemu-system-aarch64 qemu-system-arm "the arm64 machine"
 	need qemu-aarch64-static qemu-user-static "installs the Debian on it"

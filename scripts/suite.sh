@@ -43,9 +43,10 @@ updates    | RUN=                        | PostgreSQL is rolled back with its da
 operators  | RUN=                        | helm, operators, metrics-server and kube-state-metrics; custom resources beside Kubernetes
 upgrade    | FROM=                       | an upgrade from the previous release or the revision FROM, and back, under load
 install    |                             | wherry cluster upgrade --install with ssh, sudo, apt and dnf, on one machine and on four
-vm         | VM=.cache/vm RUN=           | the package on virtual machines, whose images are in VM: boots, power cuts, Docker, arm64
+vm         | VM=.cache/vm RUN=           | the package on virtual machines, whose images are in VM: boots, power cuts, Docker, firewalld, arm64
+cgroup2    | VM=.cache/vm RUN=           | the tests that take other paths with cgroup v2, in a Debian 13 guest; cgroup namespaces beside containerd
 replicas   | RUN= LONG=1h SHORT=10m SEED=| the replication protocol with three faults; DRBD in guests: traps and a soak; PostgreSQL on three machines
-vagrant    | VM=.cache/vm                | the Vagrantfile with libvirt, on emulated machines
+vagrant    | VM=.cache/vm                | the Vagrantfile with libvirt
 rules      | RUN= MUTATIONS= SEED= V=    | defaults, validation and warnings of the kind RUN beside Kubernetes; V=1 prints the objects
 apps       | RUN=                        | needs the Internet: the applications in examples/apps with their real images
 csi        | FOCUS=                      | needs the Internet: the tests of Kubernetes with its CSI hostpath driver
@@ -283,21 +284,54 @@ deb() {
 	VERSION=$(scripts/version.sh) NATIVE=bin COMPRESSION=none scripts/package.sh "$1" "$VM/packages" deb
 }
 
+# detect_kvm KERNEL sets WHERRY_KVM to 1 if the kernel boots with KVM, up to its panic for lack of a disk. Inside another virtual
+# machine, /dev/kvm may exist although guests hang.
+detect_kvm() {
+	local console
+	if [[ ! -v WHERRY_KVM ]]; then
+		export WHERRY_KVM=0
+		console=$(timeout -s KILL 30 qemu-system-x86_64 -M q35 -accel kvm -cpu host -m 256 -nodefaults -display none -serial stdio \
+			-no-reboot -kernel "$1" -append 'console=ttyS0 quiet panic=-1' </dev/null 2>&1) || true
+		[[ $console != *'Unable to mount root fs'* ]] || WHERRY_KVM=1
+	fi
+	echo "WHERRY_KVM=$WHERRY_KVM"
+}
+
+# guests DEBIAN IMAGE… prepares the virtual machines of a Debian release.
+guests() {
+	DEBIAN=$1 scripts/vm-image.sh "$VM" "${@:2}"
+	detect_kvm "$VM/debian$1-amd64/vmlinuz"
+}
+
 # These tests of e2e/vm belong to the suite replicas.
 replicated='^Test(LossyDisk|ReplicatedClaims)$'
 
 suite_vm() {
 	local amd64 arm64
 	VM=$(realpath -m "$VM")
-	$MAKE deps-test deps-vm deps-cross build .cache/tools/nfpm .cache/conformance/e2e.test .cache/programs.tar.gz
-	scripts/vm-image.sh "$VM" crowded
+	$MAKE deps-test deps-vm deps-cross helpers .cache/tools/nfpm .cache/conformance/e2e.test .cache/programs.tar.gz
+	guests 12 crowded
+	guests 13 guarded
 	ARCH=arm64 scripts/vm-image.sh "$VM" stock
 	scripts/cross.sh arm64 .cache/cross/libseccomp-arm64 "$MAKE" build BIN=.cache/cross/linux-arm64
 	rm -rf "$VM/packages"
 	amd64=$(deb bin)
 	arm64=$(deb .cache/cross/linux-arm64)
 	WHERRY_PACKAGE=$amd64 WHERRY_PACKAGE_ARM64=$arm64 WHERRY_VM=$VM WHERRY_SUITE=$cache/conformance \
-		WHERRY_PROGRAMS=$cache/programs.tar.gz gotest 3h "$RUN" ./e2e/vm -skip "$replicated|TestKubernetesSuite"
+		WHERRY_PROGRAMS=$cache/programs.tar.gz gotest 4h "$RUN" ./e2e/vm -skip "$replicated|TestKubernetesSuite|TestCgroupV2"
+}
+
+# RUN selects parts of TestCgroupV2.
+suite_cgroup2() {
+	local package cri
+	VM=$(realpath -m "$VM")
+	$MAKE deps-test deps-vm helpers .cache/tools/nfpm .cache/tools/grpcurl
+	guests 13 guarded
+	"$GO" -C tools/conformance mod download k8s.io/cri-api
+	cri=$("$GO" -C tools/conformance list -m -f '{{.Dir}}' k8s.io/cri-api)/pkg/apis/runtime/v1/api.proto
+	rm -rf "$VM/packages"
+	package=$(deb bin)
+	WHERRY_PACKAGE=$package WHERRY_VM=$VM WHERRY_CRI_PROTO=$cri gotest 3h "^TestCgroupV2\$/($RUN)" ./e2e/vm
 }
 
 # RUN selects tests in guests, or as TestProtocol the search. SEED repeats the random rounds of TestReplicatedClaims.
@@ -311,12 +345,13 @@ suite_replicas() {
 	if [[ -z $RUN || ! ${RUN%%/*} =~ $replicated ]]; then
 		$MAKE deps-replicas build
 		scripts/replica-image.sh "$cache/replicas"
+		detect_kvm "$cache/replicas/6.1/vmlinuz"
 		CGO_ENABLED=0 GOARCH=amd64 "$GO" build -ldflags '-s -w' -o "$cache/replicas/" ./e2e/replicas/agent
 		WHERRY_GUESTS=$cache/replicas gotest 0 "$RUN" ./e2e/replicas -long-soak "$LONG" -short-soak "$SHORT"
 	fi
 	if [[ -z $RUN || ${RUN%%/*} =~ $replicated ]]; then
 		$MAKE deps-test deps-vm build .cache/tools/nfpm .cache/programs.tar.gz
-		scripts/vm-image.sh "$VM" lean
+		guests 12 lean
 		rm -rf "$VM/packages"
 		package=$(deb bin)
 		WHERRY_PACKAGE=$package WHERRY_VM=$VM gotest 4h "${RUN:-$replicated}" ./e2e/vm -seed "${SEED:-0}"
@@ -327,7 +362,7 @@ suite_vagrant() {
 	local package
 	VM=$(realpath -m "$VM")
 	$MAKE deps-test deps-vm deps-vagrant build .cache/tools/nfpm
-	scripts/vm-image.sh "$VM" box
+	guests 13 box
 	rm -rf "$VM/packages"
 	package=$(deb bin)
 	WHERRY_PACKAGE=$package scripts/test-vagrant.sh "$VM"
@@ -372,7 +407,7 @@ suite_kernel() {
 	fi
 	$MAKE deps-test deps-vm deps-conformance build .cache/tools/nfpm .cache/conformance/images.tar
 	"$GO" build -o "$cache/conformance/runner" ./e2e/conformance
-	scripts/vm-image.sh "$VM"
+	guests 12
 	rm -rf "$VM/packages"
 	package=$(deb bin)
 	WHERRY_PACKAGE=$package WHERRY_VM=$VM WHERRY_SUITE=$cache/conformance WHERRY_BIN=$PWD/bin \

@@ -2,15 +2,24 @@
 # Creates the disk images and the kernel for the virtual machines of e2e/vm. QEMU boots the
 # kernel without a boot loader. Existing files are not rebuilt.
 #
-#   stock    Debian 12 as installed with "SSH server" and "standard system utilities", an NFS server and restic
+#   stock    Debian as installed with "SSH server" and "standard system utilities", an NFS server and restic
 #   crowded  stock with Docker and NetworkManager; like the NFS server, they do not start by themselves
+#   guarded  stock with firewalld and Docker at their defaults, and sudo; only of Debian 13
 #   lean     stock with the tools of DRBD and WireGuard, for tests that boot often: a static address, a second disk, and few services
-#   box      stock with the user and the network card that Vagrant expects
+#   box      stock with the user and the network card that Vagrant expects, and the packages that the Vagrantfile downloads
 #
-# usage: [ARCH=arm64] scripts/vm-image.sh DIR IMAGE…     → DIR/ARCH/{IMAGE.img,vmlinuz,initrd.img}, DIR/id
+# usage: [DEBIAN=13] [ARCH=arm64] scripts/vm-image.sh DIR IMAGE…     → DIR/debianDEBIAN-ARCH/{IMAGE.img,vmlinuz,initrd.img}, DIR/id
 set -euo pipefail
 
-: "${ARCH:=amd64}"
+: "${ARCH:=amd64}" "${DEBIAN:=12}"
+case $DEBIAN in
+12) release=bookworm ;;
+13) release=trixie ;;
+*)
+	echo "DEBIAN must be 12 or 13, not '$DEBIAN'" >&2
+	exit 2
+	;;
+esac
 export PATH=$PATH:/usr/sbin:/sbin
 
 # Use a private mount table. For arm64, also use a user namespace: it has its own list of
@@ -31,7 +40,7 @@ if [[ $ARCH == arm64 ]]; then
 fi
 
 key=$(realpath -m "$1/id")
-dir=$(realpath -m "$1/$ARCH")
+dir=$(realpath -m "$1/debian$DEBIAN-$ARCH")
 root=$dir/root
 shift
 mkdir -p "$dir"
@@ -43,8 +52,12 @@ bootstrap() {
 
 # kernel unpacks Debian's cloud kernel, its modules and busybox without installing them.
 kernel() {
+	local name
 	rm -rf "$dir/kernel.new"
-	bootstrap --variant=extract --include="linux-image-cloud-$ARCH,busybox-static" bookworm "$dir/kernel.new"
+	bootstrap --variant=extract --include="linux-image-cloud-$ARCH,busybox-static" "$release" "$dir/kernel.new"
+	for name in bin lib; do
+		[[ -e $dir/kernel.new/$name ]] || ln -s "usr/$name" "$dir/kernel.new/$name"
+	done
 	depmod -b "$dir/kernel.new" "$(ls "$dir/kernel.new/lib/modules")"
 	mv "$dir/kernel.new" "$dir/kernel"
 }
@@ -58,7 +71,8 @@ initrd() {
 	cp "$dir/kernel/bin/busybox" "$root/bin/"
 	for module in virtio_ring virtio virtio_pci_legacy_dev virtio_pci_modern_dev virtio_pci virtio_mmio virtio_blk; do
 		file=$(find "$dir/kernel/lib/modules" -name "$module.ko*" -print -quit)
-		[[ -z $file ]] || cp "$file" "$root/modules/$((++n))-$module.ko"
+		n=$((n + 1))
+		[[ -z $file ]] || xzcat --force "$file" >"$root/modules/$n-$module.ko"
 	done
 	cat >"$root/init" <<-'EOF'
 		#!/bin/busybox sh
@@ -86,7 +100,7 @@ stock() {
 		--include=dbus,openssh-server,ca-certificates,bash-completion,apparmor,libpam-systemd,wget,nfs-kernel-server,restic \
 		--dpkgopt=force-unsafe-io \
 		--dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
-		bookworm "$root"
+		"$release" "$root"
 	cp -a "$dir/kernel/lib/modules/." "$root/lib/modules/"
 	cp "$dir"/kernel/boot/config-* "$root/boot/"
 	chroot "$root" passwd -q -d root
@@ -134,7 +148,9 @@ stock() {
 	# Disable services that only take time on an emulated processor.
 	chroot "$root" systemctl -q mask apt-daily.timer apt-daily-upgrade.timer man-db.timer dpkg-db-backup.timer \
 		e2scrub_all.timer e2scrub_reap.service fstrim.timer getty@tty1.service
-	rm "$root"/etc/apparmor.d/{lsb_release,nvidia_modprobe,sbin.dhclient} # compiled at every first boot
+	find "$root/etc/apparmor.d" -maxdepth 1 -type f -delete # compiled at every first boot
+	# The tests derive a machine's link-local address from its MAC address.
+	[[ $DEBIAN == 12 ]] || sed -i 's/^slaac private/slaac hwaddr/' "$root/etc/dhcpcd.conf"
 	rm -f "$dir/stock.img.new"
 	truncate -s 6G "$dir/stock.img.new"
 	mke2fs -q -t ext4 -d "$root" "$dir/stock.img.new"
@@ -150,9 +166,10 @@ derive() {
 	mkdir -p "$root"
 	mount -o loop "$image.new" "$root"
 	mount -t proc proc "$root/proc"
+	printf '#!/bin/sh\nexit 101\n' | install /dev/stdin "$root/usr/sbin/policy-rc.d" # no service may start on this machine
 	DEBIAN_FRONTEND=noninteractive chroot "$root" sh -ec "
 		apt-get update -qq; apt-get install -qq --no-install-recommends $*; apt-get clean; rm -r /var/lib/apt/lists/*
-		: >/etc/machine-id" </dev/null >/dev/null
+		rm /usr/sbin/policy-rc.d; : >/etc/machine-id" </dev/null >/dev/null
 	chroot "$root" bash -euo pipefail
 	umount -R "$root"
 	mv "$image.new" "$image"
@@ -162,6 +179,10 @@ crowded() {
 	derive crowded docker.io network-manager <<-'EOF'
 		systemctl -q disable docker.service docker.socket containerd NetworkManager
 	EOF
+}
+
+guarded() {
+	derive guarded firewalld docker.io docker-cli sudo </dev/null
 }
 
 # udev still runs, because it opens every new block device.
@@ -199,7 +220,7 @@ lean() {
 }
 
 box() {
-	derive box sudo <<-'EOF'
+	derive box sudo drbd-utils <<-'EOF'
 		useradd --create-home --shell /bin/bash vagrant
 		cp -r /root/.ssh /home/vagrant/ && chown -R vagrant: /home/vagrant
 		echo 'vagrant ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/vagrant

@@ -91,9 +91,15 @@ func (g *guest) powerOn() {
 	agent, network := g.listen("agent"), g.listen("network")
 	defer agent.Close()
 	defer network.Close()
+	// With newer processors, Linux copies memory with an instruction that QEMU emulates byte by byte.
+	accel := "tcg,tb-size=256"
+	cpu := "Westmere"
+	if os.Getenv("WHERRY_KVM") == "1" {
+		accel = "kvm"
+		cpu = "host"
+	}
 	qemu := exec.Command("qemu-system-x86_64",
-		// With newer processors, Linux copies memory with an instruction that QEMU emulates byte by byte.
-		"-M", "q35", "-accel", "tcg,tb-size=256", "-cpu", "Westmere", "-m", "320", "-nodefaults", "-display", "none", "-no-reboot",
+		"-M", "q35", "-accel", accel, "-cpu", cpu, "-m", "320", "-nodefaults", "-display", "none", "-no-reboot",
 		"-chardev", "file,id=console,append=on,path="+g.path("console"), "-serial", "chardev:console",
 		"-kernel", filepath.Join(images, g.sys.kernel, "vmlinuz"), "-initrd", filepath.Join(images, g.sys.kernel, "initrd.img"),
 		// On a busy host, the calibration of the TSC goes wrong, and the watchdogs of the processor report stalls.

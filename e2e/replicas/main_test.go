@@ -1,5 +1,5 @@
 // Package replicas tests the kernel's DRBD, which works only in a machine's first network namespace, and so needs guests.
-// The guests run under QEMU without KVM, and their network is made of Unix sockets. `make suite NAME=replicas` builds their
+// The guests run under QEMU, and their network is made of Unix sockets. `make suite NAME=replicas` builds their
 // image and runs the tests; without $WHERRY_GUESTS they are skipped.
 package replicas
 
@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// patience is the time limit for every call and condition. It is long because the guests are emulated.
+// patience is the time limit for every call and condition. It is long because the guests may be emulated.
 const patience = 10 * time.Minute
 
 var (

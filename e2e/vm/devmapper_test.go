@@ -9,6 +9,12 @@ import (
 // bootWith boots a machine that has further files in /root. write creates them in a directory.
 func bootWith(t *testing.T, sys system, write func(dir string) error) *machine {
 	t.Helper()
+	return newLAN(t).boot(withFiles(t, sys, write), 1)[0]
+}
+
+// withFiles returns a system whose payload has the files that write creates in a directory.
+func withFiles(t *testing.T, sys system, write func(dir string) error) system {
+	t.Helper()
 	dir := t.TempDir()
 	sys.payload = filepath.Join(t.TempDir(), "payload.img")
 	if err := write(dir); err != nil {
@@ -17,7 +23,7 @@ func bootWith(t *testing.T, sys system, write func(dir string) error) *machine {
 	if err := makeDisk(t.Context(), sys.payload, dir); err != nil {
 		t.Fatal(err)
 	}
-	return newLAN(t).boot(sys, 1)[0]
+	return sys
 }
 
 // TestDriverWithDeviceMapper runs the tests of the driver of local volumes on a kernel that has device-mapper, beside udev.

@@ -19,18 +19,20 @@ import (
 // lossyMount is where a lean machine mounts its second disk. The disk loses unflushed writes at a power cut, and can fail.
 const lossyMount = "/srv/disk"
 
-// leanParameters returns kernel parameters that save an emulated machine time. The guest reads the TSC of this machine, which is far
-// cheaper than any other clock, but cannot calibrate the TSC while this machine is busy.
-func leanParameters() string {
-	const common = "loglevel=5 net.ifnames=0 norandmaps cryptomgr.notests nosoftlockup rcupdate.rcu_cpu_stall_suppress=1 " +
-		"audit=0 apparmor=0 "
+// leanParameters are kernel parameters that save an emulated machine time.
+const leanParameters = " loglevel=5 net.ifnames=0 norandmaps cryptomgr.notests nosoftlockup rcupdate.rcu_cpu_stall_suppress=1 " +
+	"audit=0 apparmor=0"
+
+// hostClock returns kernel parameters with which an emulated machine reads the TSC of this machine. The TSC is far cheaper than any
+// other clock, but a guest cannot calibrate it while this machine is busy.
+func hostClock() string {
 	info, _ := os.ReadFile("/proc/cpuinfo") // without it, the guest uses a slower clock
 	match := regexp.MustCompile(`(?m)^bogomips\s*: (\d+)\.(\d\d)$`).FindSubmatch(info)
 	if match == nil || !bytes.Contains(info, []byte(" constant_tsc ")) {
-		return common + "tsc=unstable"
+		return "tsc=unstable"
 	}
 	hundredths, _ := strconv.Atoi(string(match[1]) + string(match[2])) // only digits
-	return common + "tsc=reliable tsc_early_khz=" + strconv.Itoa(hundredths*5)
+	return "tsc=reliable tsc_early_khz=" + strconv.Itoa(hundredths*5)
 }
 
 var kernelTrouble = regexp.MustCompile(`.*(BUG|Oops|WARNING:|Out of memory|ASSERT|but unresolved).*`)

@@ -88,25 +88,19 @@ func (m *machine) create() {
 // The first is behind a NAT, has the address 10.0.2.15 on every machine, and has the default route. The second is in the LAN.
 func (m *machine) powerOn() {
 	m.t.Helper()
-	// With newer processors, Linux copies memory with an instruction that QEMU emulates byte by byte.
-	program, board, cpu, console := "qemu-system-x86_64", "q35", "Westmere", "ttyS0"
-	if m.sys.arch == "arm64" {
-		program, board, cpu, console = "qemu-system-aarch64", "virt", "cortex-a72", "ttyAMA0" // the processor of a Raspberry Pi 4
+	program, board, console := "qemu-system-x86_64", "q35", "ttyS0"
+	if m.sys.platform == debian12ARM {
+		program, board, console = "qemu-system-aarch64", "virt", "ttyAMA0"
 	}
-	accel, clock := "tcg,thread=multi,tb-size=256", "tsc=unstable"
-	if m.sys.counted {
-		accel, clock = "tcg,thread=single,tb-size=256", "tsc=reliable"
-	}
+	processor, parameters := m.sys.processor()
 	if m.sys.lean {
-		cpu = "Nehalem"            // has no instructions for AES, which QEMU emulates slowly
-		accel = "tcg,tb-size=1024" // both daemons and a database would overflow a smaller cache of translated code
-		clock = leanParameters()
+		parameters += leanParameters
 	}
 	args := []string{
-		"-M", board, "-accel", accel, "-cpu", cpu, "-m", strconv.Itoa(cmp.Or(m.sys.memory, 1024)), "-nodefaults", "-display", "none",
+		"-M", board, "-m", strconv.Itoa(cmp.Or(m.sys.memory, 1024)), "-nodefaults", "-display", "none",
 		"-serial", "file:" + filepath.Join(m.lan.dir, m.name+".console"),
-		"-kernel", filepath.Join(images, m.sys.arch, "vmlinuz"), "-initrd", filepath.Join(images, m.sys.arch, "initrd.img"),
-		"-append", "console=" + console + " quiet panic=5 mitigations=off nokaslr " + clock + " no_timer_check vm.name=" + m.name,
+		"-kernel", filepath.Join(images, m.sys.platform, "vmlinuz"), "-initrd", filepath.Join(images, m.sys.platform, "initrd.img"),
+		"-append", "console=" + console + " quiet panic=5 mitigations=off nokaslr " + parameters + " no_timer_check vm.name=" + m.name,
 		"-netdev", "user,id=nat,ipv6=off", "-device", "virtio-net-pci,netdev=nat,addr=0x3,romfile=",
 		"-netdev", "tap,id=net,ifname=" + m.name + ",script=no,downscript=no",
 		"-device", "virtio-net-pci,netdev=net,addr=0x5,romfile=,mac=" + mac(m.n),
@@ -114,9 +108,7 @@ func (m *machine) powerOn() {
 		"-drive", "file=" + m.disk + ",if=none,id=disk,cache=writeback", "-device", "virtio-blk-pci,drive=disk",
 		"-device", "virtio-rng-pci",
 	}
-	if m.sys.counted {
-		args = append(args, "-icount", "shift=0")
-	}
+	args = append(args, strings.Fields(processor)...)
 	if m.sys.lean {
 		args = append(args, "-drive", "if=none,id=lossy,"+m.startLossyDisk(), "-device", "virtio-blk-pci,drive=lossy",
 			"-monitor", "unix:"+m.file("monitor")+",server=on,wait=off")
@@ -126,6 +118,25 @@ func (m *machine) powerOn() {
 			"-drive", "file="+m.sys.payload+",format=raw,if=none,id=payload,readonly=on", "-device", "virtio-blk-pci,drive=payload")
 	}
 	m.qemu = m.lan.start(m.name, program, args...)
+}
+
+// processor returns QEMU's options for the processor, and the kernel's parameters for its clock. The emulated models are old:
+// on newer models, Linux copies memory with an instruction that QEMU emulates byte by byte.
+func (s system) processor() (options, clock string) {
+	switch {
+	case s.platform == debian12ARM:
+		return "-accel tcg,thread=multi,tb-size=256 -cpu cortex-a72", "" // as in a Raspberry Pi 4
+	case os.Getenv("WHERRY_KVM") == "1":
+		return "-accel kvm -cpu host", ""
+	case s.counted:
+		return "-accel tcg,thread=single,tb-size=256 -cpu Westmere -icount shift=0", "tsc=reliable"
+	case s.lean, s.platform == debian13:
+		// The programs of these machines would overflow a smaller cache of translated code. Nehalem has no instructions for AES,
+		// which QEMU emulates slowly.
+		return "-accel tcg,tb-size=1024 -cpu Nehalem", hostClock()
+	default:
+		return "-accel tcg,thread=multi,tb-size=256 -cpu Westmere", "tsc=unstable"
+	}
 }
 
 // address returns the machine's address in the LAN.

@@ -84,7 +84,7 @@ func TestARM64(t *testing.T) {
 	if deb == "" {
 		t.Skip("needs $WHERRY_PACKAGE_ARM64; `make suite NAME=vm` sets it")
 	}
-	dir := filepath.Join(images, "arm64")
+	dir := filepath.Join(images, debian12ARM)
 	program, err := os.ReadFile(filepath.Join(dir, "kernel", "bin", "busybox"))
 	if err != nil {
 		t.Fatal(err)
@@ -108,7 +108,7 @@ func TestARM64(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := newLAN(t)
-	m := l.boot(system{arch: "arm64", image: filepath.Join(dir, "stock.img"), payload: payload}, 1)[0]
+	m := l.boot(system{platform: debian12ARM, image: filepath.Join(dir, "stock.img"), payload: payload}, 1)[0]
 	m.run(install)
 	cluster(m, m)
 	m.apply(webYAML(m, 30080))

@@ -73,7 +73,7 @@ func TestKubernetesSuite(t *testing.T) {
 func withLayers(t *testing.T, archives ...string) system {
 	t.Helper()
 	dir := t.TempDir()
-	sys := system{arch: installed.arch, image: filepath.Join(dir, "layers.img"), memory: 3 << 10}
+	sys := system{platform: installed.platform, image: filepath.Join(dir, "layers.img"), memory: 3 << 10}
 	store, err := imagestore.Open(imagestore.Config{Dir: filepath.Join(dir, "images")})
 	if err != nil {
 		t.Fatal(err)

@@ -67,7 +67,7 @@ func newTrio(t *testing.T, alone func(*trio)) *trio {
 	if *keep == "" {
 		c.lan = newLAN(t)
 	}
-	sys := system{arch: "amd64", image: c.file("lean.img"), lean: true}
+	sys := system{platform: debian12, image: c.file("lean.img"), lean: true}
 	for n := 1; n <= 3; n++ {
 		c.all = append(c.all, c.lan.machine(sys, n))
 	}
@@ -103,7 +103,7 @@ func (c *trio) create(alone func(*trio)) {
 		c.t.Fatal(err)
 	}
 	err := command(c.t.Context(), "unshare", "--mount", "sh", "-ec", installLean, "sh",
-		filepath.Join(images, "amd64", "lean.img"), c.lan.dir, os.Getenv("WHERRY_PACKAGE"))
+		filepath.Join(images, debian12, "lean.img"), c.lan.dir, os.Getenv("WHERRY_PACKAGE"))
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -1,5 +1,5 @@
 // Package vm contains tests that need a real machine: systemd, cgroup v2, DHCP, booting
-// and power failures. The machines are stock Debian 12 under QEMU, without KVM, in
+// and power failures. The machines are stock Debian 12 and 13 under QEMU, in
 // their own network. `make suite NAME=vm` builds their disk images and runs the tests;
 // without $WHERRY_VM they are skipped.
 package vm
@@ -19,25 +19,34 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
-// patience is the time limit for every condition. It is long because the machines are
+// patience is the time limit for every condition. It is long because the machines may be
 // emulated.
 const patience = 10 * time.Minute
 
 const busyboxImage = "example.test/busybox:1" // on every node
 
+// The platforms are directories of scripts/vm-image.sh.
+const (
+	debian12    = "debian12-amd64"
+	debian12ARM = "debian12-arm64"
+	debian13    = "debian13-amd64"
+)
+
 var (
 	images string // the directory that scripts/vm-image.sh has filled
-	// The systems that machines boot: Debian, Debian with Wherry's package, and Debian with Docker and NetworkManager.
+	// The systems that machines boot: Debian 12 alone, with Wherry's package, and with Docker and NetworkManager.
 	stock, installed, crowded system
+	// guarded is Debian 13 with firewalld and Docker at their defaults.
+	guarded system
 )
 
 // system is what a machine boots.
 type system struct {
-	arch    string
-	image   string
-	payload string // a disk image whose files the machine copies to /root; may be empty
-	memory  int    // in MiB; 0 means 1 GiB
-	// counted means that the machine's clock advances by a nanosecond for each instruction, and in real time only while the machine
+	platform string
+	image    string
+	payload  string // a disk image whose files the machine copies to /root; may be empty
+	memory   int    // in MiB; 0 means 1 GiB
+	// counted means that an emulated machine's clock advances by a nanosecond for each instruction, and in real time only while the machine
 	// is idle. A CPU limit then allows about as much work as on real hardware. The clock falls behind.
 	counted bool
 	// lean means that the image is lean.img of scripts/vm-image.sh, whose machines have a second disk: see lossyDisk.
@@ -88,9 +97,10 @@ func runSuite(m *testing.M) (code int, err error) {
 		return command(ctx, "unshare", "--mount", "sh", "-ec", preinstall, "sh", stock.image, installed.image, dir)
 	})
 	payload := filepath.Join(dir, "payload.img")
-	stock = system{arch: "amd64", image: filepath.Join(images, "amd64", "stock.img"), payload: payload, prepare: prepare}
-	crowded = system{arch: "amd64", image: filepath.Join(images, "amd64", "crowded.img"), payload: payload, prepare: prepare}
-	installed = system{arch: "amd64", image: filepath.Join(dir, "installed.img"), prepare: prepare}
+	stock = system{platform: debian12, image: filepath.Join(images, debian12, "stock.img"), payload: payload, prepare: prepare}
+	crowded = system{platform: debian12, image: filepath.Join(images, debian12, "crowded.img"), payload: payload, prepare: prepare}
+	installed = system{platform: debian12, image: filepath.Join(dir, "installed.img"), prepare: prepare}
+	guarded = system{platform: debian13, image: filepath.Join(images, debian13, "guarded.img"), memory: 3 << 10}
 	return m.Run(), nil
 }
 
@@ -140,7 +150,7 @@ func makePayload(ctx context.Context, dir, deb string, busybox *testimage.Image)
 
 // makeDisk writes a disk image with the files of a directory.
 func makeDisk(ctx context.Context, disk, dir string) error {
-	return command(ctx, "mke2fs", "-q", "-t", "ext4", "-d", dir, disk, "256M")
+	return command(ctx, "mke2fs", "-q", "-t", "ext4", "-d", dir, disk, "1G")
 }
 
 // command runs a program on this machine; the error includes its output.

@@ -3,6 +3,7 @@ package runc
 import (
 	"context"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"log/slog"
 	"os"
@@ -47,6 +48,8 @@ type programs struct {
 
 var built programs
 
+var prebuilt = flag.String("programs", "", "a directory with podshim, podrun and prog, for a machine without Go")
+
 func build(t testing.TB) *programs {
 	t.Helper()
 	testkit.NeedsRoot(t)
@@ -69,9 +72,12 @@ func build(t testing.TB) *programs {
 		} {
 			args := append(append([]string{"build", "-trimpath", "-o", b.out}, b.flags...), b.pkg)
 			cmd := exec.Command("go", args...)
+			if *prebuilt != "" {
+				cmd = exec.Command("install", "-D", filepath.Join(*prebuilt, filepath.Base(b.pkg)), b.out)
+			}
 			cmd.Env = append(os.Environ(), "CGO_ENABLED="+b.cgo)
 			if out, err := cmd.CombinedOutput(); err != nil {
-				built.err = fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, out)
+				built.err = fmt.Errorf("%s: %w\n%s", cmd, err, out)
 				return
 			}
 		}
