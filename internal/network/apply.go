@@ -53,15 +53,15 @@ func (n *Network) Apply(ctx context.Context, cfg Config) error {
 	}
 	w.firewall = found.needMark
 	for _, t := range n.tables {
-		w.forwarding[t.Family] = n.forwardingOf(t.Family, k)
+		w.forwarding[t.Family] = n.sysctls.forwardingOf(t.Family, k)
 		if err := t.Apply(ctx, n.rules, render(t.Family, cfg, w)); err != nil {
 			return fmt.Errorf("commit network rules: %w", err)
 		}
 	}
-	if err := n.forward(k, w.settings.ipv6()); err != nil {
+	if err := n.sysctls.forward(k, w.settings.ipv6()); err != nil {
 		return fmt.Errorf("enable IP forwarding: %w", err)
 	}
-	if err := n.keepHalfClosed(); err != nil { // the setting exists since the rules have loaded connection tracking
+	if err := n.sysctls.keepHalfClosed(); err != nil { // the setting exists since the rules have loaded connection tracking
 		return err
 	}
 	if err := n.reconcile(w); err != nil {

@@ -44,12 +44,12 @@ type forwarding struct {
 	bridges []string
 }
 
-func (n *Network) forwardingOf(f nft.Family, k kernelState) (out forwarding) {
-	if n.isSet(machineForwarding(f, forwardAll)) {
+func (c sysctls) forwardingOf(f nft.Family, k kernelState) (out forwarding) {
+	if c.isSet(machineForwarding(f, forwardAll)) {
 		return forwarding{all: true}
 	}
 	for _, l := range k.links {
-		if !isOwnLink(l) && n.isSet(linkForwarding(f, l.Name)) {
+		if !isOwnLink(l) && c.isSet(linkForwarding(f, l.Name)) {
 			out.links = append(out.links, l.Name)
 		}
 		if l.Kind == "bridge" {
@@ -60,8 +60,8 @@ func (n *Network) forwardingOf(f nft.Family, k kernelState) (out forwarding) {
 }
 
 // switchForwarding changes the machine's forwarding if it has the value from.
-func (n *Network) switchForwarding(f nft.Family, k kernelState, from, to string) error {
-	value, err := n.links.Sysctl(machineForwarding(f, from).Name)
+func (c sysctls) switchForwarding(f nft.Family, k kernelState, from, to string) error {
+	value, err := c.links.Sysctl(machineForwarding(f, from).Name)
 	if errors.Is(err, fs.ErrNotExist) && to == forwardNothing {
 		return nil // the kernel has no IPv6
 	} else if err != nil || value != from {
@@ -69,10 +69,10 @@ func (n *Network) switchForwarding(f nft.Family, k kernelState, from, to string)
 	}
 	// The kernel overwrites the settings of single links, and accepts redirects when it stops forwarding.
 	list := []link.Sysctl{machineForwarding(f, to)}
-	for _, name := range n.forwardingOf(f, k).links {
+	for _, name := range c.forwardingOf(f, k).links {
 		list = append(list, linkForwarding(f, name))
 	}
-	return n.links.SetSysctls(append(list, conf4("all", "accept_redirects", "0"))...)
+	return c.links.SetSysctls(append(list, conf4("all", "accept_redirects", "0"))...)
 }
 
 // onlyCluster drops the forwarded packets that neither the cluster nor the machine's owner has asked for. The chain from-outside

@@ -38,7 +38,7 @@ func TestDualStackRestart(t *testing.T) {
 	first := l.node(ns)
 	l.apply(first, cfg)
 	a := l.attach(first, "a")
-	if !first.isSet(conf6("eth0", "accept_ra", "2")) {
+	if !first.sysctls.isSet(conf6("eth0", "accept_ra", "2")) {
 		t.Error("the node no longer accepts the advertisements of its router")
 	}
 	n := l.node(ns)

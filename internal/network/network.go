@@ -28,10 +28,11 @@ type ruleset interface {
 // Network is the pod network of one node. It is safe for concurrent use, and Attach and Detach of
 // different pods run in parallel. The caller must serialize the calls for one pod.
 type Network struct {
-	opts  Options
-	links *link.Handle
-	rules ruleset
-	scans scans
+	opts    Options
+	links   *link.Handle
+	sysctls sysctls
+	rules   ruleset
+	scans   scans
 
 	mu    sync.Mutex // guards the fields below; held during a netlink call only by routePod
 	now   settings   // the settings for new pods
@@ -54,8 +55,8 @@ func Open(ctx context.Context, opts Options) (*Network, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open pod network: %w", err), links.Close())
 	}
-	n := &Network{opts: opts, links: links, rules: rules, tables: nft.Own(tableName), pods: make(map[string]Pod),
-		busy: make(map[string]bool)}
+	n := &Network{opts: opts, links: links, sysctls: sysctls{links}, rules: rules, tables: nft.Own(tableName),
+		pods: make(map[string]Pod), busy: make(map[string]bool)}
 	if err := n.adopt(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("open pod network: %w", err), n.Close())
 	}
@@ -131,7 +132,11 @@ func (n *Network) Remove(ctx context.Context) error {
 	n.applying.Lock()
 	defer n.applying.Unlock()
 	errs = append(errs, n.reconcile(wanted{}))
-	if err := n.stopForwarding(); err != nil {
+	k, err := n.look()
+	if err == nil {
+		err = n.sysctls.stopForwarding(k)
+	}
+	if err != nil {
 		return errors.Join(append(errs, err)...)
 	}
 	for _, t := range n.tables {

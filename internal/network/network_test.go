@@ -446,7 +446,7 @@ func TestHalfClosedConnectionsAreTrackedForAnHour(t *testing.T) {
 	n := l.node(l.host("h1", "10.0.0.1/24"))
 	timeout := link.Sysctl{Name: "net/netfilter/nf_conntrack_tcp_timeout_close_wait", Value: "3600"}
 	l.apply(n, config(1))
-	if !n.isSet(timeout) {
+	if !n.sysctls.isSet(timeout) {
 		t.Error("the kernel's default still applies")
 	}
 	timeout.Value = "120"
@@ -454,7 +454,7 @@ func TestHalfClosedConnectionsAreTrackedForAnHour(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.apply(n, config(1))
-	if !n.isSet(timeout) {
+	if !n.sysctls.isSet(timeout) {
 		t.Error("the administrator's value was replaced")
 	}
 }

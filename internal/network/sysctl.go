@@ -27,55 +27,54 @@ func noRedirects(name string) link.Sysctl { return conf4(name, "send_redirects",
 // only while the rules of fromOutside exist.
 func routeLoopback(value string) link.Sysctl { return conf4("all", "route_localnet", value) }
 
+// sysctls changes the settings that concern the whole machine.
+type sysctls struct{ links *link.Handle }
+
 // forward makes the node a router for its pods. The rules must be in force.
-func (n *Network) forward(k kernelState, ipv6 bool) error {
-	if err := n.switchForwarding(nft.IPv4, k, forwardNothing, forwardPods); err != nil {
+func (c sysctls) forward(k kernelState, ipv6 bool) error {
+	if err := c.switchForwarding(nft.IPv4, k, forwardNothing, forwardPods); err != nil {
 		return err
 	}
 	// A link sends redirects if its own setting or that of "all" is on: other links keep their
 	// own setting.
-	err := n.links.SetSysctls(noRedirects("all"), routeLoopback("1"))
+	err := c.links.SetSysctls(noRedirects("all"), routeLoopback("1"))
 	if err != nil || !ipv6 {
 		return err
 	}
 	// A router ignores router advertisements unless accept_ra is 2, so the node would lose its default route.
 	for _, l := range k.links {
-		if isOwnLink(l) || !n.isSet(conf6(l.Name, "accept_ra", "1")) || !n.isSet(conf6(l.Name, "forwarding", "0")) {
+		if isOwnLink(l) || !c.isSet(conf6(l.Name, "accept_ra", "1")) || !c.isSet(conf6(l.Name, "forwarding", "0")) {
 			continue
 		}
-		if err := n.links.SetSysctls(conf6(l.Name, "accept_ra", "2")); err != nil {
+		if err := c.links.SetSysctls(conf6(l.Name, "accept_ra", "2")); err != nil {
 			return err
 		}
 	}
-	return n.switchForwarding(nft.IPv6, k, forwardNothing, forwardPods)
+	return c.switchForwarding(nft.IPv6, k, forwardNothing, forwardPods)
 }
 
 // stopForwarding undoes the settings of forward that are safe only with the rules.
-func (n *Network) stopForwarding() error {
-	k, err := n.look()
-	if err != nil {
-		return err
-	}
+func (c sysctls) stopForwarding(k kernelState) error {
 	return errors.Join(
-		n.links.SetSysctls(routeLoopback("0")),
-		n.switchForwarding(nft.IPv4, k, forwardPods, forwardNothing),
-		n.switchForwarding(nft.IPv6, k, forwardPods, forwardNothing),
+		c.links.SetSysctls(routeLoopback("0")),
+		c.switchForwarding(nft.IPv4, k, forwardPods, forwardNothing),
+		c.switchForwarding(nft.IPv6, k, forwardPods, forwardNothing),
 	)
 }
 
 // keepHalfClosed makes connection tracking remember a half-closed TCP connection for an hour. After the default minute, its
 // answers would no longer be translated. A value that the administrator has set stays.
-func (n *Network) keepHalfClosed() error {
+func (c sysctls) keepHalfClosed() error {
 	const name = "net/netfilter/nf_conntrack_tcp_timeout_close_wait"
-	if !n.isSet(link.Sysctl{Name: name, Value: "60"}) {
+	if !c.isSet(link.Sysctl{Name: name, Value: "60"}) {
 		return nil
 	}
-	return n.links.SetSysctls(link.Sysctl{Name: name, Value: "3600"})
+	return c.links.SetSysctls(link.Sysctl{Name: name, Value: "3600"})
 }
 
 // isSet reports whether a setting exists and has this value.
-func (n *Network) isSet(s link.Sysctl) bool {
-	value, err := n.links.Sysctl(s.Name)
+func (c sysctls) isSet(s link.Sysctl) bool {
+	value, err := c.links.Sysctl(s.Name)
 	return err == nil && value == s.Value
 }
 
