@@ -46,7 +46,7 @@ func hasState(obj metav1.Object) bool {
 // preserveState keeps Wherry's state on an object that is replaced by its manifest, as by `kubectl replace`, `helm upgrade --force`
 // or Argo CD's Replace=true. A patch names what it removes, and so does a client that has read the object and sends some of the state.
 func preserveState(r *Request) error {
-	replaces := r.Operation == Update && !r.Patch && r.Subresource == ""
+	replaces := r.Operation == Update && r.Old != nil && !r.Patch && r.Subresource == ""
 	if !replaces || r.User.InProcess || !hasState(r.Old) || hasState(r.Object) {
 		return nil
 	}
