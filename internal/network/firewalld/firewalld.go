@@ -5,6 +5,7 @@
 package firewalld
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,11 +20,11 @@ import (
 const SystemBus = "/run/dbus/system_bus_socket"
 
 const (
-	service    = "org.fedoraproject.FirewallD1"
-	runtime    = "/org/fedoraproject/FirewallD1"
-	permanent  = runtime + "/config"
-	richRules  = "rich_rules"
-	maxSession = 30 * time.Second
+	service     = "org.fedoraproject.FirewallD1"
+	runtime     = "/org/fedoraproject/FirewallD1"
+	permanent   = runtime + "/config"
+	richRules   = "rich_rules"
+	callTimeout = 30 * time.Second
 )
 
 // Rule accepts packets. It needs From or To; fields with zero values match all packets.
@@ -100,25 +101,31 @@ func Remove(ctx context.Context, bus string) error {
 }
 
 // session is a connection to firewalld.
-type session struct{ conn *dbus.Conn }
+type session struct {
+	conn    *dbus.Conn
+	timeout *time.Timer // closes conn
+}
 
-// withSession closes the connection after maxSession, which ends every call.
+// withSession limits each call, and not their sum: a slow machine would otherwise never get through all calls.
 func withSession(ctx context.Context, bus string, use func(session) error) error {
-	ctx, cancel := context.WithTimeout(ctx, maxSession)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timeout := time.AfterFunc(callTimeout, func() { cancel(errors.New("it does not answer")) })
+	defer timeout.Stop()
 	conn, err := dbus.Connect("unix:path="+dbus.EscapeBusAddressValue(bus), dbus.WithContext(ctx))
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	if err := use(session{conn}); err != nil {
-		return errors.Join(ctx.Err(), err)
+	if err := use(session{conn, timeout}); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
 	}
 	return nil
 }
 
 // call never starts a firewalld that the administrator has stopped.
 func (s session) call(object dbus.ObjectPath, method string, args ...any) *dbus.Call {
+	s.timeout.Reset(callTimeout)
 	return s.conn.Object(service, object).Call(service+"."+method, dbus.FlagNoAutoStart, args...)
 }
 

@@ -30,6 +30,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
@@ -198,7 +199,8 @@ func (r *Runtime) adopt(ctx context.Context, id string) {
 	}
 	if err == nil {
 		if err = s.connect(ctx); err != nil {
-			r.log.Warn("sandbox's shim does not respond; treating the sandbox as lost", "sandbox", id, "err", err)
+			// Every power cut leads here, and the pods' restarts show it.
+			faults.Unlisted(r.log).Warn("sandbox's shim does not respond; treating the sandbox as lost", "sandbox", id, "err", err)
 		}
 	}
 	if err != nil {
