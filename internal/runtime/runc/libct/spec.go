@@ -123,7 +123,8 @@ func mounts(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string, users us
 			}
 		case sharesCgroups(cfg):
 			// A new mount in the host's cgroup namespace would reset options such as nsdelegate for the whole machine.
-			all[i] = specs.Mount{Destination: "/sys/fs/cgroup", Type: "bind", Source: "/sys/fs/cgroup", Options: []string{"bind", "private"}}
+			const dir = "/sys/fs/cgroup"
+			all[i] = specs.Mount{Destination: dir, Type: "bind", Source: dir, Options: []string{"bind", "private"}}
 		}
 	}
 	fromImage, err := imageVolumes(l.Dir, rootfs, volumes, users)
