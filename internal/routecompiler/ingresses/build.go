@@ -43,6 +43,7 @@ type build struct {
 func (c *Compiler) newBuild(in inputs, limit int) *build {
 	n := len(in.ingresses) + len(in.routes)
 	secrets := c.secrets(in.objects)
+	in.entrances = in.findEntrances()
 	b := &build{in: in}
 	b.config = routing.Config{
 		Options:  in.options(secrets),

@@ -91,7 +91,6 @@ func (c *Compiler) Compile(objects Objects) Result {
 	}
 	out.Served = served(objects)
 	in.ingresses = c.readIngresses(out.Served)
-	in.entrances = in.findEntrances()
 	in.routes = c.readRoutes(in.model)
 	b, record := c.buildWithinLimits(in, out.Owners.Data)
 	out.Owners.Data = record
@@ -104,7 +103,7 @@ func (c *Compiler) Compile(objects Objects) Result {
 			out.Gateways = append(out.Gateways, g.Gateway)
 		}
 	}
-	for _, e := range in.entrances {
+	for _, e := range b.in.entrances {
 		out.Entrances = append(out.Entrances, e.Entrance)
 	}
 	return out

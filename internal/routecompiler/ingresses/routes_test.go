@@ -80,6 +80,7 @@ func TestGatewayRoutes(t *testing.T) {
 				infrastructure: {annotations: {lbipam.cilium.io/ips: 192.168.1.9},
 				parametersRef: {group: gateway.envoyproxy.io, kind: EnvoyProxy, name: e}},
 				listeners: [{name: http, port: 80, protocol: HTTP}, {name: https, port: 443, ` + secure + "}]",
+			"EnvoyProxy net/e: logging: {}",
 			"ClientTrafficPolicy net/all: targetSelectors: [{kind: Gateway}], tls: {minVersion: '1.2'}",
 			"BackendTrafficPolicy net/all: targetSelectors: [{kind: Gateway}], compression: [{type: Gzip}]",
 			`HTTPRoute net/redirect: parentRefs: [{name: edge}, {name: external, sectionName: http}],
