@@ -155,16 +155,25 @@ func run(f func(ctx context.Context, args []string) error) func(*cobra.Command, 
 	}
 }
 
-var (
-	word      = regexp.MustCompile("(^|[\\s`'\"(])kubectl([ `'\")]|$)")
-	rebranded = "${1}wherry${2}"
-)
+var word = regexp.MustCompile("(^|[\\s`'\"(])kubectl([ `'\")]|$)")
+
+// rebranded runs for every help text at each start, so the slow expression gets only the lines that can match.
+func rebranded(text string) string {
+	var out strings.Builder
+	for line := range strings.Lines(text) {
+		if strings.Contains(line, "kubectl") {
+			line = word.ReplaceAllString(line, "${1}wherry${2}")
+		}
+		out.WriteString(line)
+	}
+	return out.String()
+}
 
 // rebrand replaces kubectl's name with wherry in examples and help texts.
 func rebrand(c *cobra.Command) {
-	c.Long = word.ReplaceAllString(c.Long, rebranded)
-	c.Example = word.ReplaceAllString(c.Example, rebranded)
-	usage := func(f *pflag.Flag) { f.Usage = word.ReplaceAllString(f.Usage, rebranded) }
+	c.Long = rebranded(c.Long)
+	c.Example = rebranded(c.Example)
+	usage := func(f *pflag.Flag) { f.Usage = rebranded(f.Usage) }
 	c.Flags().VisitAll(usage)
 	c.PersistentFlags().VisitAll(usage)
 	for _, sub := range c.Commands() {

@@ -442,7 +442,7 @@ func TestRebrand(t *testing.T) {
 		"see 'kubectl explain'; `kubectl` (kubectl)": "see 'wherry explain'; `wherry` (wherry)",
 		"--field-manager kubectl-create":             "--field-manager kubectl-create",
 	} {
-		if got := word.ReplaceAllString(in, rebranded); got != want {
+		if got := rebranded(in); got != want {
 			t.Errorf("%q became %q, want %q", in, got, want)
 		}
 	}

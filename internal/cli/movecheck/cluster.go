@@ -86,7 +86,8 @@ func newObject(d *api.Dynamic, table *api.Kinds) *object {
 		return o
 	}
 	typed := o.rules.New()
-	if _, o.undecoded = api.UnmarshalStrict([]byte(encode(d)), typed); o.undecoded != nil {
+	_, o.undecoded = api.UnmarshalStrict([]byte(encode(d)), typed)
+	if o.undecoded != nil {
 		return o
 	}
 	if o.rules.Default != nil {

@@ -26,9 +26,9 @@ func checkCompiled(c *cluster, routes []*route, r *report) {
 		isProtected := func(rt *route) bool { return rt.object.String() == subject && rt.isProtected() }
 		switch {
 		case p.LacksObject(), p.Reason == ingresses.ReasonClassShared: // checkClasses names the routes
-		case isTemplate(p.Object): // checkRendered has said so
 		case p.LosesRequests() && slices.ContainsFunc(routes, isProtected):
 			r.add(Open, subject, "is protected, but %s", p.Message)
+		case isTemplate(p.Object): // checkRendered has said so
 		case p.Outage, p.Reason == ingresses.ReasonHost:
 			r.add(CannotRun, subject, "%s", p.Message)
 		default:

@@ -16,7 +16,7 @@ const (
 	allowList   guardKind = "an allow list"
 	denyList    guardKind = "a deny list"
 	certificate guardKind = "a check of client certificates"
-	// private means that the LAN has no way to the route.
+	// private means that only some networks have a way to the route.
 	private guardKind = "a private address"
 	// unknown is something that refuses requests by other rules, or that was not read.
 	unknown guardKind = "a restriction"
@@ -86,7 +86,7 @@ func isEverybody(p netip.Prefix) bool { return p.Bits() == 0 && p.Addr().Is4() }
 
 // parseNetworks returns nil unless all entries are valid.
 func parseNetworks(list string) []netip.Prefix {
-	entries := strings.Fields(strings.ReplaceAll(list, ",", " "))
+	entries := splitList(list)
 	networks := settings.Networks(strings.Join(entries, ",")).Prefixes()
 	if len(networks) != len(entries) {
 		return nil

@@ -31,10 +31,13 @@ func (h Harm) String() string {
 // Finding is one line of the report.
 type Finding struct {
 	Harm Harm
-	// Subjects names objects or files. A finding with the harm Open has only one.
+	// Subjects names objects or files. A route that would be open has findings of its own.
 	Subjects []string
 	// Message ends with the remedy.
 	Message string
+
+	// rank is 0 for a route, which comes first, and 1 for other subjects.
+	rank int
 }
 
 // Check returns the findings, the worst first. It may modify the inventory's objects.
@@ -58,7 +61,11 @@ func Check(v *inventory.Inventory) ([]Finding, error) {
 type report struct{ list []Finding }
 
 func (r *report) add(harm Harm, subject any, format string, args ...any) {
-	r.list = append(r.list, Finding{harm, []string{fmt.Sprint(subject)}, fmt.Sprintf(format, args...)})
+	f := Finding{Harm: harm, Subjects: []string{fmt.Sprint(subject)}, Message: fmt.Sprintf(format, args...)}
+	if _, isRoute := subject.(*route); !isRoute {
+		f.rank = 1
+	}
+	r.list = append(r.list, f)
 }
 
 // merged drops repetitions, and joins the subjects that have the same message.
@@ -68,12 +75,12 @@ func (r *report) merged() (out []Finding) {
 		subject, message string
 	}
 	slices.SortFunc(r.list, func(a, b Finding) int {
-		return cmp.Or(cmp.Compare(a.Harm, b.Harm), slices.Compare(a.Subjects, b.Subjects), strings.Compare(a.Message, b.Message))
+		return cmp.Or(int(a.Harm-b.Harm), a.rank-b.rank, slices.Compare(a.Subjects, b.Subjects), strings.Compare(a.Message, b.Message))
 	})
 	index := map[line]int{}
 	for _, f := range r.list {
 		key := line{harm: f.Harm, message: f.Message}
-		if f.Harm == Open {
+		if f.rank == 0 {
 			key.subject = f.Subjects[0]
 		}
 		if i, ok := index[key]; !ok {

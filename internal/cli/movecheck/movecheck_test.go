@@ -163,6 +163,10 @@ func TestOpenUntilReplaced(t *testing.T) {
 
 func TestFindings(t *testing.T) {
 	const claim = "resources: {requests: {storage: 1Gi}}, accessModes: "
+	isolated := func(openPort string) string {
+		return nginxWith("", "") + manifest("networking.k8s.io/v1/NetworkPolicy", "p",
+			"podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 10.1.0.0/16}}]}, {ports: [{port: "+openPort+"}]}]")
+	}
 	sysctl := workload("image: a", "securityContext: {sysctls: [{name: net.ipv4.ip_forward, value: '1'}]}")
 	for _, tt := range []struct {
 		name, manifests string
@@ -177,6 +181,10 @@ func TestFindings(t *testing.T) {
 		{"list behind a tunnel", nginxWith("use-forwarded-headers: 'true'", withList+", "), Open, "ingress-trusted-proxies"},
 		{"shadowed", ingress("a", "nginx", "/", "") + ingress("b", "nginx", "/", withLogin), Open, "Ingress default/b: is protected, but"},
 		{"Cilium's policy", manifest("cilium.io/v2/CiliumNetworkPolicy", "p", ""), Open, "write a NetworkPolicy"},
+		{"beside a public entry point", ingress("a", "traefik", "/a", traefikRouter+"entrypoints: websecure") +
+			ingress("b", "traefik", "/b", traefikRouter+"entrypoints: public"), Open, "default/a (a.test): has a private address"},
+		{"open port for metrics", isolated("9000"), Open, "10.1.0.0/16"},
+		{"rules add up", isolated("443"), Open, ""},
 		{"CORS", envoy("SecurityPolicy", onRoute, "cors: {}"), Open, ""},
 		{"harmless middleware", middlewares() + ingress("a", "traefik", "/", traefikRouter+"middlewares: default-zip@kubernetescrd"),
 			Open, ""},
@@ -202,6 +210,8 @@ func TestFindings(t *testing.T) {
 		{"tailnet", ingress("a", "tailscale", "/", ""), NeedsSetting, "keep that class"},
 		{"chart", manifest("helm.toolkit.fluxcd.io/v2/HelmRelease", "a", ""), NotChecked, "not rendered"},
 		{"variable", ingress("a", "wherry", "'/${PATH}'", ""), NotChecked, "has variables"},
+		{"list for an unread middleware", ingress("a", "traefik", "/", traefikRouter+"middlewares: x@file, "+withList),
+			NotChecked, "x@file"},
 		{"unread controller", ingress("a", "nginx", "/", ""), NotChecked, "the controller nginx"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

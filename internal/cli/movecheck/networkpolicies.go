@@ -1,6 +1,7 @@
 package movecheck
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -8,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -54,40 +56,78 @@ func admitsIngress(p *object) bool {
 	})
 }
 
-// networkGuards returns the limits that network policies put on the clients of a proxy's pods. The ingress has other pods.
-func networkGuards(c *cluster, pod metav1.ObjectMeta) (list []guard) {
-	for _, p := range isolating(c, pod) {
-		blocks := at(p.spec(), "ingress.from.ipBlock")
-		list = append(list, listGuards(allowList, p.String(), texts(blocks, "cidr")...)...)
-		list = append(list, listGuards(denyList, p.String(), texts(blocks, "except")...)...)
-	}
-	return append(list, pluginGuards(c, pod)...)
+// admission is what the network policies of a proxy's pod admit. Their rules add up.
+type admission struct {
+	// port is the listener's port, or empty.
+	port     string
+	policies []string // those that isolate the pod
+	networks []string
+	isPublic bool
+	denials  []guard
 }
 
-// pluginGuards is networkGuards for the policies of Cilium and Calico. Calico's selectors are not read, and count as matching.
-func pluginGuards(c *cluster, pod metav1.ObjectMeta) (list []guard) {
-	set := labels.Merge(pod.Labels, labels.Set{"io.kubernetes.pod.namespace": pod.Namespace})
-	if namespace := c.get("namespaces", "", pod.Namespace); namespace != nil {
-		for key, value := range namespace.Labels {
-			set["io.cilium.k8s.namespace.labels."+key] = value
+// networkGuards returns the limits that network policies put on the clients of a proxy's pod. The ingress has other pods.
+func networkGuards(c *cluster, pod metav1.ObjectMeta, port string) []guard {
+	a := &admission{port: port}
+	for _, p := range isolating(c, pod) {
+		a.policies = append(a.policies, p.String())
+		for _, rule := range at(p.spec(), "ingress") {
+			a.admit(!has(rule, "from"), texts(rule, "from.ipBlock.cidr"), texts(rule, "ports.port"))
+			a.denials = append(a.denials, listGuards(denyList, p.String(), texts(rule, "from.ipBlock.except")...)...)
 		}
+	}
+	set := labels.Merge(pod.Labels, labels.Set{"io.kubernetes.pod.namespace": pod.Namespace})
+	for key, value := range (moved{c}).Lookup(api.Key{Resource: "namespaces", Name: pod.Namespace}).GetLabels() {
+		set["io.cilium.k8s.namespace.labels."+key] = value
 	}
 	for _, p := range c.filter(isPluginPolicy) {
-		if p.Namespace != "" && p.Namespace != pod.Namespace {
-			continue
-		}
-		for _, spec := range append(at(p.Content, "spec"), at(p.Content, "specs")...) {
-			if has(spec, "nodeSelector") || !selects(spec, "endpointSelector", set) {
-				continue
-			}
-			allowed := texts(spec, "ingress.fromCIDR", "ingress.fromCIDRSet.cidr", "ingress.fromCIDRSet.cidrGroupRef")
-			denied := texts(spec, "ingressDeny.fromCIDR", "ingressDeny.fromCIDRSet.cidr", "ingressDeny.fromCIDRSet.cidrGroupRef",
-				"ingress.fromCIDRSet.except")
-			list = slices.Concat(list, listGuards(allowList, p.String(), allowed...), listGuards(denyList, p.String(), denied...))
-			if has(spec, "ingress.source.nets", "ingress.source.notNets") {
-				list = append(list, guard{kind: unknown, source: p.String()})
-			}
+		if p.Namespace == "" || p.Namespace == pod.Namespace {
+			a.addPluginPolicy(p, set)
 		}
 	}
-	return list
+	source := strings.Join(slices.Compact(a.policies), " and ")
+	switch {
+	case source == "", a.isPublic:
+		return a.denials
+	case len(a.networks) == 0:
+		return append(a.denials, guard{kind: private, source: source})
+	}
+	return append(a.denials, listGuards(allowList, source, a.networks...)...)
+}
+
+// admit adds a rule. A rule for everybody counts only on the route's port, or an open port for metrics would hide an allow list.
+func (a *admission) admit(everybody bool, networks, ports []string) {
+	if !everybody && !slices.Contains(networks, "0.0.0.0/0") {
+		a.networks = append(a.networks, networks...)
+		return
+	}
+	isRoutes := func(port string) bool {
+		return port == a.port || isOneOf(cmp.Or(a.port, "443"), "443 8443") && isOneOf(port, "443 8443 10443 https websecure")
+	}
+	a.isPublic = a.isPublic || len(ports) == 0 || slices.ContainsFunc(ports, isRoutes)
+}
+
+// addPluginPolicy reads a policy of Cilium or Calico. Calico's selectors are not read, and count as matching.
+func (a *admission) addPluginPolicy(p *object, pod labels.Set) {
+	if has(p.spec(), "ingress.source.nets", "ingress.source.notNets") {
+		a.denials = append(a.denials, guard{kind: unknown, source: p.String()})
+	}
+	networks := func(rule any) []string {
+		return texts(rule, "fromCIDR", "fromCIDRSet.cidr", "fromCIDRSet.cidrGroupRef")
+	}
+	for _, spec := range append(at(p.Content, "spec"), at(p.Content, "specs")...) {
+		if !has(spec, "endpointSelector") || !selects(spec, "endpointSelector", pod) {
+			continue
+		}
+		if has(spec, "ingress") && text(spec, "enableDefaultDeny.ingress") != "false" {
+			a.policies = append(a.policies, p.String())
+		}
+		for _, rule := range at(spec, "ingress") {
+			onlyPorts := has(rule, "toPorts") && !mentions(encode(rule), `"from`)
+			everybody := onlyPorts || mentions(encode(at(rule, "fromEntities")), `"world "all"`)
+			a.admit(everybody, networks(rule), texts(rule, "toPorts.ports.port"))
+		}
+		denied := append(networks(at(spec, "ingressDeny")), texts(spec, "ingress.fromCIDRSet.except")...)
+		a.denials = append(a.denials, listGuards(denyList, p.String(), denied...)...)
+	}
 }

@@ -23,9 +23,11 @@ const generators = `helmreleases.helm.toolkit.fluxcd.io kustomizations.kustomize
 	applications.argoproj.io applicationsets.argoproj.io helmcharts.helm.cattle.io helmchartconfigs.helm.cattle.io
 	gitrepos.fleet.cattle.io bundles.fleet.cattle.io charts.helm.k0sproject.io`
 
+var servedVersions = sync.OnceValues(definitions.Served)
+
 // checkObjects reports what follows from each object alone.
 func checkObjects(c *cluster, r *report) error {
-	served, err := definitions.Served()
+	served, err := servedVersions()
 	if err != nil {
 		return err
 	}
@@ -86,8 +88,8 @@ func reportProgram(o *object, p *program, r *report) {
 	}
 }
 
-// placeholder matches the variables of Flux, envsubst, templates and Argo CD's plug-ins, in JSON.
-var placeholder = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\$\{[A-Za-z_]|\{\{|\\u003c(path|secret):`) })
+// placeholder matches the variables of Flux, envsubst, templates and Argo CD's plug-ins, in JSON. {{NAME}} is for an application.
+var placeholder = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\$\{[A-Za-z_]|\{\{[^A-Z]|\\u003c(path|secret):`) })
 
 const unrendered = "has variables, so the findings may be incomplete; substitute them, as `flux build` or `envsubst` does"
 
@@ -159,7 +161,7 @@ func checkAdmission(o *object, fields *support.Checker, r *report) {
 
 // withRemedy completes a Warning of the API that names only the fault.
 func withRemedy(warning string) string {
-	if strings.Contains(warning, "; ") {
+	if mentions(warning, "; instead annotate") {
 		return warning
 	}
 	return warning + "; correct or remove it"

@@ -97,5 +97,5 @@ func endsWithOneOf(name, ends, separator string) bool {
 // staysInstalled reports whether the name of a class or its controller is that of a tunnel or an access proxy. The ingress is no
 // replacement for those.
 func staysInstalled(name string) bool {
-	return mentions(name, "tailscale cloudflare ngrok pomerium netbird twingate pangolin agentgateway")
+	return mentions(name, "tailscale cloudflare ngrok pomerium netbird twingate pangolin")
 }

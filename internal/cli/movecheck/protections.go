@@ -7,6 +7,7 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"github.com/wherry-project/wherry/internal/api/support"
 	"github.com/wherry-project/wherry/internal/base/safeyaml"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/protections"
@@ -14,8 +15,8 @@ import (
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
-// publicNames has parts of the usual names of the class or entry point that faces the Internet.
-const publicNames = "extern public outside internet"
+// isPublic reports whether a class or an entry point has a usual name for facing the Internet.
+func isPublic(name string) bool { return mentions(name, "extern -ext public outside internet") }
 
 // survey finds the protections that routes have before the move.
 type survey struct {
@@ -71,6 +72,8 @@ func (s *survey) checkGuard(r *route, g guard) {
 		s.report.add(Ignored, g.source, "is %s, which Wherry does not have; do without it, or put a proxy with it in front", filter)
 	case len(successors) == 0, slices.ContainsFunc(successors, func(next *route) bool { return !next.replaces(g) }):
 		s.report.add(Open, r, "has %s by %s; first %s", g.kind, g.source, r.remedy(g))
+	case g.kind == unknown && !r.hasLogin():
+		s.report.add(NotChecked, r, "has %s by %s; see whether that is a login, and if so, replace it too", g.kind, g.source)
 	}
 }
 
@@ -83,14 +86,15 @@ func (s *survey) guards(r *route) []guard {
 	proxies := proxiesOf(s.proxies, r)
 	services, pods := front(s.cluster, r, proxies)
 	t := &traefik{objects: s.extensions, proxies: proxies, seen: map[*object]bool{}}
-	list := slices.Concat(t.guards(r), s.annotationGuards(r), s.extensionGuards(r), s.parameterGuards(r), s.proxyGuards(r, proxies))
+	list := slices.Concat(t.guards(r), s.annotationGuards(r), s.extensionGuards(r), s.parameterGuards(r), s.proxyGuards(r, proxies),
+		entryPointGuards(r, s.routes))
 	for _, p := range s.policies {
 		if p.covers(r, pods) {
 			list = append(list, p.guards(r)...)
 		}
 	}
 	for _, pod := range pods {
-		list = append(list, networkGuards(s.cluster, pod)...)
+		list = append(list, networkGuards(s.cluster, pod, r.port)...)
 	}
 	onLAN := slices.ContainsFunc(proxies, (*proxy).isOnLAN)
 	for _, svc := range services {
@@ -108,6 +112,12 @@ func (s *survey) annotationGuards(r *route) (list []guard) {
 	for _, o := range append([]*object{r.object, r.gateway}, r.backends...) {
 		if o != nil {
 			list = append(list, unappliedAnnotations(o, "/")...)
+		}
+	}
+	if r.resource == ingressResource { // Cilium can give each Ingress a Service, which gets its annotations
+		list = append(list, serviceGuards("its annotation for a Service", nil, r.Annotations)...)
+		if len(fixedAddresses(r.object)) > 0 || r.Annotations["ingress.cilium.io/loadbalancer-mode"] == "dedicated" {
+			list = append(list, guard{kind: private, source: "a load balancer of its own"})
 		}
 	}
 	for _, other := range s.routes {
@@ -289,17 +299,21 @@ func (s *survey) checkUnused() {
 // checkClasses reports the Ingresses that another class's address would reach.
 func (s *survey) checkClasses() {
 	byEntrance := map[string][]string{}
-	list := slices.DeleteFunc(slices.Clone(s.routes), func(r *route) bool { return r.resource != ingressResource || r.className == "" })
+	list := slices.DeleteFunc(slices.Clone(s.routes), func(r *route) bool { return r.resource != ingressResource })
 	for _, r := range list {
-		if key := r.entrance(); !slices.Contains(byEntrance[key], r.className) {
+		if key := r.entrance(); r.className != "" && !slices.Contains(byEntrance[key], r.className) {
 			byEntrance[key] = append(byEntrance[key], r.className)
 		}
 	}
 	for _, r := range list {
 		others := slices.DeleteFunc(slices.Clone(byEntrance[r.entrance()]), func(name string) bool { return name == r.className })
-		if len(others) > 0 && !mentions(r.className, publicNames) && !r.replaces(guard{kind: private}) {
+		switch {
+		case len(others) == 0, isPublic(r.className), r.replaces(guard{kind: private}):
+		case r.className != "":
 			s.report.add(Open, r, "its class %s would share an address with the class %s; first annotate the IngressClass %[1]s with "+
-				"metallb.io/loadBalancerIPs: ADDRESS", r.className, slices.Min(others))
+				"%[3]s: ADDRESS", r.className, slices.Min(others), support.AddressAnnotation)
+		case slices.ContainsFunc(others, isPublic):
+			s.report.add(Open, r, "has no class, and would share an address with a public class; first set spec.ingressClassName")
 		}
 	}
 }

@@ -170,7 +170,8 @@ func front(c *cluster, r *route, proxies []*proxy) (services []*object, pods []m
 	if mentions(r.controller, "cilium") || r.hasMoved() {
 		pods = append(pods, metav1.ObjectMeta{Labels: labels.Set{"reserved.ingress": ""}})
 	}
-	if g := r.gateway; g != nil { // manifests lack the pods that a controller creates for a Gateway
+	// Manifests lack the pods that a controller creates for a Gateway.
+	if g := r.gateway; g != nil && len(pods) == 0 {
 		pods = append(pods, metav1.ObjectMeta{Namespace: g.Namespace, Labels: labels.Set{
 			gatewayName: g.Name, envoyGatewayName: g.Name, envoyGatewayNamespace: g.Namespace, "app.kubernetes.io/name": "envoy",
 		}})

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/wherry-project/wherry/internal/api/support"
+	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -33,7 +34,7 @@ func (r *route) annotated(names string) (values []string) {
 			values = append(values, o.Annotations[nginx+name])
 		}
 		if r.owner != nil {
-			values = append(values, r.owner.Annotations[r.listener+".listener.wherry.dev/"+name])
+			values = append(values, r.owner.Annotations[ingresses.ListenerAnnotation(r.listener, name)])
 		}
 	}
 	return slices.DeleteFunc(values, func(value string) bool { return value == "" })

@@ -40,20 +40,32 @@ func (t *traefik) guards(r *route) (list []guard) {
 			list = append(list, guard{kind: allowList, source: "its match by ClientIP"})
 		}
 	}
-	wanted := append(splitList(r.Annotations[traefikRouter+"entrypoints"]), texts(r.spec(), "entryPoints")...)
-	isUsual := func(name string) bool {
-		return isOneOf(name, "web websecure http https") || mentions(name, publicNames)
-	}
-	if len(wanted) > 0 && !slices.ContainsFunc(wanted, isUsual) && isOneOf(r.Kind, "Ingress IngressRoute") {
-		list = append(list, guard{kind: private, source: "Traefik's entry point " + wanted[0]})
-	}
 	for _, p := range t.proxies {
-		for _, prefix := range entryPoints(p, wanted, r.port) {
+		for _, prefix := range entryPoints(p, r.entryPoints(), r.port) {
 			names = append(names, splitList(p.options[prefix+"http.middlewares"])...)
 			options = append(options, splitList(p.options[prefix+"http.tls.options"])...)
 		}
 	}
 	return slices.Concat(list, t.middlewares(names), t.tlsGuards(r, options))
+}
+
+func (r *route) entryPoints() []string {
+	return append(splitList(r.Annotations[traefikRouter+"entrypoints"]), texts(r.spec(), "entryPoints")...)
+}
+
+// entryPointGuards returns a guard for a route that is not on the entry points that face the Internet. Those are the usual ones,
+// unless a route names a public one.
+func entryPointGuards(r *route, all []*route) []guard {
+	onPublic := func(r *route) bool { return slices.ContainsFunc(r.entryPoints(), isPublic) }
+	names := r.entryPoints()
+	if len(names) == 0 || onPublic(r) || !isOneOf(r.Kind, "Ingress IngressRoute") {
+		return nil
+	}
+	isUsual := func(name string) bool { return isOneOf(name, "web websecure http https") }
+	if slices.ContainsFunc(names, isUsual) && !slices.ContainsFunc(all, onPublic) {
+		return nil
+	}
+	return []guard{{kind: private, source: "Traefik's entry point " + names[0]}}
 }
 
 func splitList(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }

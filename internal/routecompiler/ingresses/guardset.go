@@ -230,3 +230,6 @@ func (s *guardSet) ofIngresses(g *gateways.Resolved, host string) (list []*guard
 func nest(inner, outer []*guard) []*guard {
 	return append(slices.DeleteFunc(slices.Clone(inner), func(g *guard) bool { return slices.Contains(outer, g) }), outer...)
 }
+
+// ListenerAnnotation returns the key by which a Gateway or a ListenerSet sets a protection, such as auth-url, for one listener.
+func ListenerAnnotation(listener, name string) string { return listener + ofListener + name }
