@@ -34,6 +34,7 @@ const (
 	PriorityPass = nft.PriorityFilter - 140
 
 	firewalldTable = "firewalld"
+	firewalldLinks = podLinkPrefix + "+"
 )
 
 // foundFirewalls describes the firewalls of a machine.
@@ -79,7 +80,8 @@ func isFirewalld(f nft.Filter) bool { return f.Table == firewalldTable }
 
 // firewalldRules accepts what markForwarded, markInput and the link for replicas mark. firewalld itself accepts answers, and
 // connections that a Service has translated.
-func firewalldRules(all Config, w wanted) (out firewalld.Config) {
+func firewalldRules(all Config, w wanted) firewalld.Config {
+	out := firewalld.Config{Links: firewalldLinks}
 	for _, family := range []nft.Family{nft.IPv4, nft.IPv6} {
 		cfg := all.of(family)
 		for _, pods := range podRanges(cfg) {
@@ -115,7 +117,7 @@ func (n *Network) leaveFirewalls(ctx context.Context) error {
 	filters, err := n.rules.Filters(ctx)
 	errs := []error{err}
 	if slices.ContainsFunc(filters, isFirewalld) {
-		if err := firewalld.Remove(ctx, n.opts.SystemBus); err != nil {
+		if err := firewalld.Remove(ctx, n.opts.SystemBus, firewalldLinks); err != nil {
 			errs = append(errs, fmt.Errorf("remove the policies from firewalld: %w", err))
 		}
 	}

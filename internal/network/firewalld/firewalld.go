@@ -1,7 +1,8 @@
 // Package firewalld opens firewalld for the pod network, through its D-Bus interface.
 //
 // Wherry has two policies there. They are permanent, because firewalld has no others, but empty: their rules exist only at
-// run time, like Wherry's own rules against forged addresses. No zone changes, so all other traffic is treated as before.
+// run time, like Wherry's own rules against forged addresses. The pods are in the default zone, so all other
+// traffic is treated as before.
 package firewalld
 
 import (
@@ -52,8 +53,13 @@ func (r Rule) String() string {
 	return text + " accept"
 }
 
-// Config has the rules for forwarded packets, and for packets to the machine itself.
-type Config struct{ Forward, Input []Rule }
+// Config says what passes.
+type Config struct {
+	// Links matches the pods' links, such as "whp+".
+	Links string
+	// Forward is for packets from and to these links, and Input for packets to the machine itself.
+	Forward, Input []Rule
+}
 
 type policy struct {
 	name, egress string
@@ -76,7 +82,7 @@ func Apply(ctx context.Context, bus string, cfg Config) error {
 				return err
 			}
 		}
-		return nil
+		return s.bind(cfg.Links, true)
 	})
 	if err != nil && !errors.Is(err, errUnsaved) {
 		return fmt.Errorf("configure firewalld: %w: run `firewall-offline-cmd --check-config && systemctl restart firewalld`", err)
@@ -84,8 +90,8 @@ func Apply(ctx context.Context, bus string, cfg Config) error {
 	return err
 }
 
-// Remove deletes Wherry's policies. firewalld lists them, without rules, until its next reload.
-func Remove(ctx context.Context, bus string) error {
+// Remove undoes Apply. firewalld lists the policies, without rules, until its next reload.
+func Remove(ctx context.Context, bus, links string) error {
 	return withSession(ctx, bus, func(s session) error {
 		active, saved, err := s.policyNames()
 		for _, p := range (Config{}).policies() {
@@ -96,7 +102,7 @@ func Remove(ctx context.Context, bus string) error {
 				err = errors.Join(err, s.callSaved("getPolicyByName", p.name, "policy.remove").Err)
 			}
 		}
-		return err
+		return errors.Join(err, s.bind(links, false))
 	})
 }
 
@@ -185,4 +191,19 @@ func (s session) setRules(p policy) error {
 		return nil
 	}
 	return s.call(runtime, "policy.setPolicySettings", p.name, settings{richRules: want}).Err
+}
+
+// bind adds links to the default zone unless they have a zone, or removes them from their zone. firewalld applies no policy
+// between two links that are in the default zone only implicitly.
+func (s session) bind(links string, wanted bool) error {
+	var zone string
+	switch err := s.call(runtime, "zone.getZoneOfInterface", links).Store(&zone); {
+	case err != nil:
+		return err
+	case wanted && zone == "":
+		return s.call(runtime, "zone.addInterface", "", links).Err
+	case !wanted && zone != "":
+		return s.call(runtime, "zone.removeInterface", zone, links).Err
+	}
+	return nil
 }
