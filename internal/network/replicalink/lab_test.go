@@ -80,6 +80,8 @@ func (l *lab) start() *Link {
 
 // pod sets the real pod network up, and attaches a pod.
 func (l *lab) pod() network.Pod {
+	// On a router, only the rules of the link keep a peer out of the LAN.
+	l.check(l.open(l.node).SetSysctls(link.Sysctl{Name: "net/ipv4/ip_forward", Value: "1"}))
 	ctx := l.t.Context()
 	n, err := network.Open(ctx, network.Options{NetNS: l.node, RunDir: filepath.Join(l.t.TempDir(), "netns")})
 	l.check(err)
