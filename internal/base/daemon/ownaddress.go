@@ -66,6 +66,9 @@ func RememberAddress(dataDir string, own ...netip.Addr) error {
 	if i < 0 {
 		return nil
 	}
+	if all[i].Tunnel && slices.ContainsFunc(all, Address.Candidate) {
+		return nil // a setting has chosen the VPN, and removing the setting must undo that
+	}
 	if former := formerAddress(dataDir); former.Interface == all[i].Interface && former.Prefix == all[i].Prefix {
 		return nil
 	}

@@ -82,6 +82,11 @@ func TestAddressSurvivesARestart(t *testing.T) {
 		if err := errors.Join(exec.CommandContext(t.Context(), "sh", "-ec", twoNetworks).Run(), RememberAddress(dir, want)); err != nil {
 			return err
 		}
+		// The daemon then advertises a VPN's address for a while, by a setting.
+		vpn := exec.CommandContext(t.Context(), "sh", "-ec", "ip tuntap add wg0 mode tun; ip address add 10.8.0.2/24 dev wg0")
+		if err := errors.Join(vpn.Run(), RememberAddress(dir, netip.MustParseAddr("10.8.0.2"))); err != nil {
+			return err
+		}
 		got, err := OwnAddress("", dir)
 		if got != want {
 			t.Errorf("got %v, want %v", got, want)
