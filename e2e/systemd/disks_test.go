@@ -88,13 +88,13 @@ func TestOffsiteLateDisks(t *testing.T) {
 	h.run("wherry backup now")
 
 	h.reboot()
-	h.await("[[ $(wherry status | grep -c 'waits for the disk at') == 7 ]] || " + output + " | grep EMPTY")
+	h.await("[[ $(wherry status -o wide | grep -c 'waits for the disk at') == 7 ]] || " + output + " | grep EMPTY")
 	h.fails("wherry -n photos backup now /srv/usb/photos --new", "is not mounted")
 	h.fails("wherry -n photos restore /srv/usb/photos --to last-backup --yes", "is not mounted")
 	if touched := h.run(output + "; find /srv/usb /srv/nas -mindepth 1"); touched != "" {
 		t.Fatalf("without the disks, there are these logs and files:\n%s", touched)
 	}
-	t.Log(h.run(`wherry status | tee /dev/stderr | sed -n 's/.* sudo //p' | sort -u | sh -e`))
+	t.Log(h.run(`wherry status -o wide | tee /dev/stderr | sed -n 's/.* sudo //p' | sort -u | sh -e`))
 	h.await(allHaveStarted)
 	h.await("wherry backup now; wherry status")
 }

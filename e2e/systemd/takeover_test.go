@@ -53,7 +53,7 @@ func TestMembersStandby(t *testing.T) {
 	pid := h2.run("systemctl show -P MainPID controld")
 	h2.says("wherry cluster takeover --yes", "the API answers")
 	h2.says("systemctl is-active controld; systemctl show -P MainPID controld", "active\n"+pid)
-	h2.await("ip address show eth0 | grep 10.97.0.100")
+	h2.await("ip address | grep 10.97.0.100")
 	h2.await("wherry status | grep 'the standby took over'")
 	h1.run("systemctl start --no-block controld noded")
 	advice := h1.await("journalctl -u controld -o cat | grep -m1 '^controld: .*the standby has taken the cluster over'")

@@ -15,7 +15,9 @@ type MissingDisk struct {
 const missingDiskMark = "the disk at "
 
 // Error implements error.
-func (d MissingDisk) Error() string {
+func (d MissingDisk) Error() string { return d.text() }
+
+func (d MissingDisk) text() string {
 	return missingDiskMark + strconv.Quote(d.MountPoint) + " is not mounted: mount it or, to go on without it, " + d.Removal()
 }
 
@@ -32,7 +34,7 @@ func ParseMissingDisk(message string) (MissingDisk, bool) {
 	quoted, _ := strconv.QuotedPrefix(strings.TrimPrefix(message, missingDiskMark)) // after an error, nothing matches below
 	point, _ := strconv.Unquote(quoted)
 	for _, d := range []MissingDisk{{MountPoint: point}, {MountPoint: point, ByUnit: true}} {
-		if strings.HasPrefix(message, d.Error()) {
+		if strings.HasPrefix(message, d.text()) {
 			return d, true
 		}
 	}

@@ -92,6 +92,8 @@ type transition struct {
 type event struct {
 	global bool // it concerns no node
 	happen func(t *transition, i int) bool
+	// limits is the event of which this event is a part, or nil.
+	limits *event
 }
 
 // run applies an event and the checks.

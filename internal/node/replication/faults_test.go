@@ -179,7 +179,7 @@ func atRest(f faults) faults {
 	var limited faults
 	for _, e := range f {
 		happen := func(t *transition, i int) bool { return t.unfinished() == "" && e.happen(t, i) }
-		limited = append(limited, &event{global: e.global, happen: happen})
+		limited = append(limited, &event{global: e.global, happen: happen, limits: e})
 	}
 	return limited
 }

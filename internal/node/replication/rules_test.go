@@ -67,11 +67,6 @@ var primaryRules = []rule{
 			after.Memory.Permit = MayResume
 		}
 	}), inSync(lostLink, lostLink), staleSecondary},
-	{"a Connect ends the permit", undoBegin(func(before Worker, after *Worker, a Action) {
-		if a.Op == Connect {
-			after.Memory.Permit = before.Memory.Permit
-		}
-	}), inSync(diskError, allFaults), staleSecondary},
 	{"Alone ends the Join", undo(replicas.Alone, retainJoin), inSync(lostLink), staleSecondary},
 	{"Alone yields to a wanted secondary", accept(notReady, replicas.Alone), inSync(drain), livelock},
 	{"Alone follows a failure of the peer's disk", pretend(func(_ *Worker, o *Observation) {
@@ -286,6 +281,24 @@ func TestEachRuleIsNeeded(t *testing.T) {
 	for _, r := range slices.Concat(primaryRules, diskRules, secondaryRules, stepDownRules, recordRules, restoreRules) {
 		t.Run(r.name, func(t *testing.T) { expectViolation(t, r) })
 	}
+}
+
+// The rule "a Connect ends the permit" is only a precaution. A permit to resume is left over if Alone was for the peer's failed disk. The
+// record is in sync again only after the primary's call Synced, and every call ends the permit too.
+func TestConnectNeedNotEndThePermit(t *testing.T) {
+	p := wherry()
+	leftOver := false
+	undoBegin(func(before Worker, after *Worker, a Action) {
+		if a.Op == Connect {
+			after.Memory.Permit = before.Memory.Permit
+			leftOver = leftOver || before.Memory.Permit == MayResume
+		}
+	})(&p)
+	states, c := explore(p, inSync(diskError, plainFaults))
+	if c != nil || !leftOver {
+		t.Fatalf("a permit was left over: %v; the counterexample: %v", leftOver, c)
+	}
+	t.Logf("%d states", states)
 }
 
 // TestEachExceptionIsNeeded shows how each of the listed losses comes about.

@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"fmt"
 	"hash/maphash"
 	"slices"
@@ -153,7 +154,7 @@ func (s *search) run() *counterexample {
 // start returns the transition for a state that has had the given number of faults once the event has happened.
 func (s *search) start(level int) transition {
 	rewinds := slices.ContainsFunc(slices.Concat(s.scenario.faults[level:]...), func(e *event) bool {
-		return slices.Contains(rewindingFaults, e)
+		return slices.Contains(rewindingFaults, cmp.Or(e.limits, e))
 	})
 	strict := s.scenario.strict || level <= 1 && !s.scenario.created
 	return transition{protocol: &s.protocol, strict: strict, rewinds: rewinds}
