@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/autoupdate"
 	"github.com/wherry-project/wherry/internal/api/projects"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/routecompiler/view"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
@@ -85,6 +86,8 @@ func faultsOfServices() map[string]patch {
 			rollback.RecordAnnotation: `{"data": true, "current": "web-1", "pinned": true, ` + state + `}`,
 		}}}}
 	}
+	unmounted := patch{"type": "PodReadyToStartContainers", "status": "False", "message": messages.MissingDisk{MountPoint: "/usb"}.Error()}
+	faults["disk is not mounted"] = patch{"pod": patch{"status": patch{"conditions": []any{unmounted}}}}
 	once := withLabels(patch{projects.ProjectLabel: "shop", projects.ServiceLabel: "once"})
 	faults["run has failed"] = patch{"like": "pod failed", "bare": once}
 	faults["service has exited"] = patch{"job": merged(merged(once, describedAs("once")), patch{
