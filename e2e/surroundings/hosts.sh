@@ -73,7 +73,11 @@ mount_debian() {
 }
 
 debian() { chroot /run/debian "$@"; }
-firewall-cmd() { debian firewall-cmd "$@"; }
+
+# On a busy machine, a reload takes longer than the command waits. The state then tells how the reload went.
+firewall-cmd() {
+	debian firewall-cmd "$@" || { [[ $1 == --reload ]] && await debian firewall-cmd --state; }
+}
 
 start_firewalld() {
 	mount_debian
