@@ -170,7 +170,14 @@ func explainHeldClaim(s *search, f *Finding) {
 		}
 		f.refine(f.Cause+"; pod "+p.Name+" uses it", r.Key)
 		f.blame(s.find(r.Key, aspectDeletion))
-		const warning = "The claim's data are deleted as soon as that pod ends"
+		warning := "The claim's data are deleted as soon as that pod ends"
+		if v := localVolume(s, claim); v != nil && claims.HoldOf(v).Unsettled() { // the pod waits for the claim, too
+			warning = "The cluster's state was restored. The claim goes when that pod ends, but data that were brought back since stay"
+			f.Quiet = s.recent(f.Since, moment)
+			if waiting := s.find(r.Key, aspectWorking); waiting != nil {
+				waiting.blame(f)
+			}
+		}
 		f.suggest(warning+". If you want that", s.ending(warning, deleteObject(r.Key), r.Key))
 		return
 	}

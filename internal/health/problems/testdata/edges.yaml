@@ -78,6 +78,10 @@ container within the time of its startup probe:
     metadata: {creationTimestamp: *earlier}
     spec: {containers: [{name: main, startupProbe: {failureThreshold: 60, periodSeconds: 60}}]}
     status: {conditions: null, containerStatuses: [{name: main, started: false, state: {running: {}}}]}
+restored state repeats the deletion of a claim:
+  like: deletion of a claim in use
+  volume: {metadata: {annotations: {local.wherry.dev/hold: '{"reason":"Searching"}'}}}
+  pod: {status: {phase: Pending, conditions: null, containerStatuses: null}}
 init container does not finish:
   pod: {status: {phase: Pending, conditions: null, initContainerStatuses: [{name: init, state: {running: {}}}]}}
 pod with a readiness gate: {pod: {status: {conditions: null}}}
