@@ -174,8 +174,8 @@ func explainHeldClaim(s *search, f *Finding) {
 		if v := localVolume(s, claim); v != nil && claims.HoldOf(v).Unsettled() { // the pod waits for the claim, too
 			warning = "The cluster's state was restored. The claim goes when that pod ends, but data that were brought back since stay"
 			f.Quiet = s.recent(f.Since, moment)
-			if waiting := s.find(r.Key, aspectWorking); waiting != nil {
-				waiting.blame(f)
+			if waiting := s.find(r.Key, aspectWorking); waiting != nil && waiting.Root().Reason == reasonNotStarting {
+				waiting.Root().blame(f)
 			}
 		}
 		f.suggest(warning+". If you want that", s.ending(warning, deleteObject(r.Key), r.Key))

@@ -203,8 +203,9 @@ claim with its populator:
   claim: *populated
   pod: null
   archives: {apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: archives.example.com}}
-  prime: {kind: PersistentVolumeClaim, metadata: {name: prime, uid: prime}, spec: {volumeName: pvc-prime}, status: {phase: Lost}}
-  filled: {kind: PersistentVolume, metadata: {name: pvc-prime}, spec: {claimRef: {namespace: shop, name: data, uid: PersistentVolumeClaim/data}}}
+  prime: {kind: PersistentVolumeClaim, metadata: {name: prime}, status: {phase: Lost}}
+  filled: {kind: PersistentVolume, metadata: {name: pvc-PersistentVolumeClaim/prime},
+    spec: {claimRef: {namespace: shop, name: data, uid: PersistentVolumeClaim/data}}}
 
 # Snapshots of local volumes
 snapshot waits for its node:
