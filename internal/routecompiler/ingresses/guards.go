@@ -35,9 +35,9 @@ func formerPolicy(name string) *guard {
 
 func hasLogin(r *routing.Route) bool { return r.BasicAuth != nil || r.ExternalAuth != nil }
 
-// hasProtection reports whether a route is served behind a login or a list of networks.
+// hasProtection reports whether a route is served behind a login or an allow list. A deny list admits strangers, so it does not count.
 func hasProtection(r *routing.Route) bool {
-	limitsClients := hasLogin(r) || len(r.Allow)+len(r.Deny) > 0
+	limitsClients := hasLogin(r) || len(r.Allow) > 0
 	return limitsClients && r.Unavailable == ""
 }
 

@@ -106,6 +106,20 @@ func TestNoKindEscapesAListenersProtection(t *testing.T) {
 	c.expectProtections("a stream", "503")
 }
 
+func TestADenyListReplacesNoPolicy(t *testing.T) {
+	for _, tt := range []struct{ policy, target string }{
+		{"SecurityPolicy a/p", "kind: HTTPRoute, name: app"},
+		{"SecurityPolicy net/p", "kind: Gateway, name: edge"},
+	} {
+		c := newGatewayCluster(t)
+		gateway := edge(twoListeners, "annotations: {denylist-source-range: 11.0.0.0/8}")
+		c.apply(gateway, plainApp, tt.policy+": oidc: {}, targetRef: {"+tt.target+"}")
+		c.expectProtections(tt.policy, "503 503")
+		c.drop(tt.policy)
+		c.expectProtections("without "+tt.policy, "503 503")
+	}
+}
+
 func TestDeletingAPolicyOpensNothing(t *testing.T) {
 	for _, tt := range []struct{ policy, target, replacement, closed, replaced string }{
 		{"SecurityPolicy a/p", "kind: HTTPRoute, name: app", annotatedApp(singleSignOn), "503 503", "sso sso"},
