@@ -74,6 +74,7 @@ func TestRoutesCannotLiftTheProtectionOfTheirGateway(t *testing.T) {
 		{"an invalid list", "a.listener.wherry.dev/allowlist-source-range: lan", "", "503 open"},
 		{"a missing listener", "c.listener.wherry.dev/" + singleSignOn, "", "503 503"},
 		{"a misspelt prefix", "b.listeners.wherry.io/" + singleSignOn, "", "503 503"},
+		{"a misspelt name", "b.listener.wherry.dev/alowlist: 10.0.0.0/8", "", "503 503"},
 		{"a missing Secret", "auth-type: basic, auth-secret: gone", "", "503 503"},
 		{"a server that the route chooses", `auth-url: "http://$host/auth"`, "", "503 503"},
 		{"another controller's annotation", "konghq.com/plugins: auth", "", "503 503"},

@@ -44,6 +44,12 @@ func isProtection(key, value string) bool {
 	return appliesToGuard(key) || isMeant && mightProtect(lower, value)
 }
 
+// isUnknown reports whether an annotation is neither supported nor recognized as a protection.
+func isUnknown(key, value string) bool {
+	_, known := supported[key]
+	return !known && !isProtection(key, value)
+}
+
 // guardSpecs has the parsed protections of one object, by listener.
 type guardSpecs map[string]*ingress
 
@@ -99,6 +105,8 @@ func guardAnnotations(obj api.Object) (byListener map[string]map[string]string, 
 			misplaced = closure{"annotation " + key + " names a listener that does not exist", "correct it"}
 		case forListener && wherry+name == authForward:
 			section(listener)[authForward] = value
+		case forListener && isUnknown(nginx+name, value): // the prefix is only for protections
+			misplaced = closure{"annotation " + key + " names no protection", "use a name such as allowlist-source-range or auth-url"}
 		case forListener:
 			section(listener)[nginx+name] = value
 		case isProtection(key, value):
