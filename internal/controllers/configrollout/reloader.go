@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -106,15 +107,14 @@ func (sel selection) forReloader(s *store.Snapshot, resource string) (out []pods
 	})
 }
 
-// matcher returns the test for a list of names and regular expressions, separated by commas. Counted repetitions are not
-// supported, since a short text can make them large.
+// matcher returns the test for a list of names and regular expressions, separated by commas.
 func matcher(list string) func(name string) bool {
 	names := map[string]bool{}
 	var patterns []*regexp.Regexp
 	for item := range strings.SplitSeq(list, ",") {
 		item = strings.TrimSpace(item)
 		names[item] = true
-		if len(list) > maxPatterns || strings.Contains(item, "{") || !strings.ContainsAny(item, `*+?[(|\`) {
+		if len(list) > maxPatterns || isCostly(item) || !strings.ContainsAny(item, `*+?[(|\`) {
 			continue
 		}
 		if re, err := regexp.Compile("^(?:" + item + ")$"); err == nil { // an invalid expression names no object
@@ -124,6 +124,13 @@ func matcher(list string) func(name string) bool {
 	return func(name string) bool {
 		return names[name] || slices.ContainsFunc(patterns, func(re *regexp.Regexp) bool { return re.MatchString(name) })
 	}
+}
+
+// isCostly reports whether an expression has counted repetitions or Unicode. With those, a short text can take seconds to compile, while
+// the workloads of all namespaces wait. Names need neither.
+func isCostly(expr string) bool {
+	hasUnicodeClass := strings.Contains(strings.ToLower(expr), `\p`)
+	return hasUnicodeClass || strings.ContainsFunc(expr, func(c rune) bool { return c == '{' || c > unicode.MaxASCII })
 }
 
 func isTrue(value string) bool {

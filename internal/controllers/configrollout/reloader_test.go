@@ -27,6 +27,7 @@ func TestAnnotationsOfReloader(t *testing.T) {
 		{"Wherry's annotation decides", `R/auto: "true", wherry.dev/rollout-on-config: "false"`, "", ""},
 		{"only Secrets", `secret.R/auto: "true"`, "", "key"},
 		{"by name", `configmap.R/reload: "conf, gone", secret.R/reload: "log.*"`, "", "conf login"},
+		{"expressions that are slow to compile", `secret.R/reload: "(?i)[B-\U0001e942]+, \\pL+, .{3}"`, "", ""},
 		{"search", `R/search: "true"`, "", "key"},
 		{"excluded", `R/auto: "true", secrets.exclude.R/reload: key`, "", "conf"},
 	} {
