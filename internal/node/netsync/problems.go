@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/faults"
 )
 
 // remindEvery is how often the Event of a lasting problem is repeated. Events expire after an hour.
@@ -32,7 +33,9 @@ func (s *Syncer) report(before reported, problems []problem) reported {
 	for _, p := range problems {
 		at, logged := before[p]
 		if !logged {
-			s.cfg.Log.Warn("object not fully applied", "resource", p.resource, "name", p.name, "reason", p.reason, "what", p.message)
+			// The Event shows it. As a fault, it would let any tenant raise an alert about every node.
+			faults.Unlisted(s.cfg.Log).Warn("object not fully applied",
+				"resource", p.resource, "name", p.name, "reason", p.reason, "what", p.message)
 		}
 		now[p] = at
 		if time.Since(at) < remindEvery {

@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/netpolicy"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
@@ -65,6 +66,20 @@ func TestEventsNamePolicies(t *testing.T) {
 		slices.Sort(p.events)
 		if !slices.Equal(p.events, []string{a, a, b, b}) {
 			t.Errorf("Events: %q", p.events)
+		}
+	})
+}
+
+func TestATenantsObjectIsNoFaultOfTheNode(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		log, list := faults.Collect(slog.New(slog.DiscardHandler))
+		s := New(Config{Events: &troubled{}, Log: log, Object: func(k api.Key) api.Object { return denyAll(k.Name) }})
+		for range 10 { // the tenant deletes the object and creates it anew
+			time.Sleep(20 * time.Second)
+			s.report(nil, []problem{{"networkpolicies.networking.k8s.io", "demo/large", "NetworkPolicyNotApplied", "too large"}})
+		}
+		if got := list.All(); len(got) > 0 {
+			t.Errorf("the node has the faults %#v, want none", got)
 		}
 	})
 }
