@@ -161,6 +161,35 @@ func TestOpenUntilReplaced(t *testing.T) {
 	}
 }
 
+func TestAFilterOrAListHidesNoOtherProtection(t *testing.T) {
+	plugin := func(config string) string {
+		return manifest("traefik.io/v1alpha1/Middleware", "p", "plugin: {"+config+"}") +
+			ingress("app", "traefik", "/", traefikRouter+"middlewares: default-p@kubernetescrd")
+	}
+	extAuth := func(server string) string {
+		return envoy("SecurityPolicy", onRoute, "extAuth: {http: {backendRefs: [{name: "+server+"}]}, headersToExtAuth: [x-crowdsec]}")
+	}
+	for _, tt := range []struct {
+		name, manifests string
+		open            bool
+	}{
+		{"a login that exempts robots.txt", plugin("traefikoidc: {excludedURLs: [/robots.txt]}"), true},
+		{"an unknown plug-in that does so", plugin("gate: {except: [/robots.txt]}"), true},
+		{"CrowdSec under any name", plugin("gate: {crowdsecMode: live}"), false},
+		{"a login that gets a filter's header", extAuth("authelia"), true},
+		{"a filter as the server", extAuth("bouncer"), false},
+		{"a script beside a firewall", envoy("EnvoyExtensionPolicy", onRoute, "wasm: [{name: coraza}], lua: [{inline: robots}]"), true},
+		{"a module beside a firewall", envoy("EnvoyExtensionPolicy", onRoute, "wasm: [{name: coraza}, {name: gate}]"), true},
+		{"only a firewall", envoy("EnvoyExtensionPolicy", onRoute, "wasm: [{name: coraza}]"), false},
+		{"a header beside a deny list", envoy("SecurityPolicy", onRoute, `authorization: {rules: [
+			{action: Deny, principal: {clientCIDRs: [10.1.0.0/16]}}, {action: Allow, principal: {headers: [{name: key}]}}]}`), true},
+	} {
+		if got := lines(t, Open, annotate(tt.manifests, "APP", withDeny)); (len(got) > 0) != tt.open {
+			t.Errorf("%s: got %q, want the route to be open: %v", tt.name, got, tt.open)
+		}
+	}
+}
+
 func TestFindings(t *testing.T) {
 	const claim = "resources: {requests: {storage: 1Gi}}, accessModes: "
 	isolated := func(openPort string) string {

@@ -79,6 +79,8 @@ func (p policy) guards(r *route) []guard {
 	switch p.resource {
 	case "securitypolicies.gateway.envoyproxy.io":
 		return securityGuards(p.object)
+	case "envoyextensionpolicies.gateway.envoyproxy.io":
+		return envoyExtensionGuards(p.object)
 	case "authorizationpolicies.security.istio.io":
 		return istioGuards(p.object, r)
 	case "requestauthentications.security.istio.io", "backendtrafficpolicies.gateway.envoyproxy.io": // they admit anonymous requests
@@ -87,11 +89,27 @@ func (p policy) guards(r *route) []guard {
 	return guardsOrUnknown(source, policyRules(p.object))
 }
 
+// envoyExtensionGuards reads each extension of a policy alone, so that a known filter does not hide an unknown login.
+func envoyExtensionGuards(o *object) (list []guard) {
+	for field, extensions := range o.spec() {
+		switch {
+		case mentions(field, "target mergetype"):
+		case field == "lua": // the words of a script do not say whom it refuses
+			list = append(list, guard{kind: unknown, source: o.String()})
+		default:
+			for _, extension := range at(extensions, "") {
+				list = append(list, guardsOrUnknown(o.String(), encode(extension))...)
+			}
+		}
+	}
+	return list
+}
+
 // securityGuards reads Envoy Gateway's SecurityPolicy.
 func securityGuards(o *object) (list []guard) {
 	source := o.String()
 	spec := o.spec()
-	asksFilter := mentions(encode(spec["extAuth"]), "crowdsec bouncer")
+	asksFilter := mentions(text(spec, "extAuth.*.backendRefs.name", "extAuth.*.backendRef.name"), "crowdsec bouncer")
 	if asksFilter {
 		list = append(list, guard{kind: filter, source: source})
 	}
@@ -113,10 +131,15 @@ func securityGuards(o *object) (list []guard) {
 	}
 	list = append(list, byAddress...)
 	hasOtherRules := has(spec, "authorization") && len(byAddress) == 0 && !has(spec, "jwt")
-	if len(list) == 0 || hasOtherRules {
+	if len(list) == 0 || hasOtherRules || slices.ContainsFunc(at(spec, "authorization.rules"), asksMoreThanAddress) {
 		list = append(list, guard{kind: unknown, source: source})
 	}
 	return list
+}
+
+// asksMoreThanAddress reports whether a rule of a SecurityPolicy depends on headers, claims, methods or the like.
+func asksMoreThanAddress(rule any) bool {
+	return has(rule, "operation") || len(at(rule, "principal.*")) > len(texts(rule, "principal.clientCIDRs", "principal.sourceCIDRs"))
 }
 
 // istioGuards reads the rules of an AuthorizationPolicy that may apply to a route's hosts.

@@ -155,7 +155,9 @@ func middlewareGuards(o *object) (list []guard) {
 		case kind == "plugin": // its name says more than its options, which have keys and lists for other purposes
 			plugins, _ := config.(map[string]any)
 			for name, options := range plugins {
-				if mentions(encode(options), "robots crowdsec") {
+				// Values do not count: a login may exempt /robots.txt.
+				fields, _ := options.(map[string]any)
+				if len(guardsIn("", name)) == 0 && mentions(encode(slices.Collect(maps.Keys(fields))), "robots crowdsec") {
 					list = append(list, guard{kind: filter, source: o.String()})
 				} else {
 					list = append(list, guardsOrUnknown(o.String(), name)...)
