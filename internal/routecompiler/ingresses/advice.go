@@ -30,7 +30,8 @@ func Advice(ing *networkingv1.Ingress, n Neighbours) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	in := parse(ing, withRegexps)
+	class := ownOf(n.Classes).of(ing)
+	in := parse(ing, withRegexps, class != nil && limitsClients(class))
 	list := in.findings
 	shared := map[string]map[string]bool{} // by owner
 	for _, name := range in.hosts {
@@ -105,7 +106,7 @@ func (n Neighbours) sharedHosts(owner, guest string) (map[string]bool, error) {
 		if ing.Annotations[shareHosts] == "" { // most Ingresses need not be parsed
 			continue
 		}
-		if in := parse(ing, nil); lists(in.hostGuests(), guest) {
+		if in := parse(ing, nil, false); lists(in.hostGuests(), guest) {
 			for _, name := range in.hosts {
 				hosts[name] = true
 			}

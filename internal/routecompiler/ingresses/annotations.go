@@ -55,12 +55,15 @@ type options struct {
 	affinity                     routing.Affinity
 	isCanary, invalidCanaryValue bool
 	canary                       routing.Canary
+
+	// classProtects means that the Ingress's class has a guard. Other Ingresses of the same host may lack it.
+	classProtects bool
 }
 
 // protected reports whether the Ingress refuses some requests.
 func (o *options) protected() bool {
 	r := &o.route
-	return r.Unavailable != "" || len(r.Allow)+len(r.Deny) > 0 || o.authSecret != "" || r.ExternalAuth != nil
+	return o.classProtects || r.Unavailable != "" || len(r.Allow)+len(r.Deny) > 0 || o.authSecret != "" || r.ExternalAuth != nil
 }
 
 // effect is the consequence of an annotation that cannot be applied.

@@ -82,7 +82,7 @@ func (c *Compiler) readRoutes(model *gateways.Model) []*route {
 // placesOf returns the hosts of a route on the listeners that take names. A route without host names claims only the exact name
 // of a listener, and only if it does more than redirect.
 func placesOf(r *gateways.Route) (places []place) {
-	forwards := slices.ContainsFunc(r.Spec.Rules, func(rule routes.Rule) bool { return len(rule.Backends) > 0 })
+	hasBackend := forwards(r)
 	var seen map[*gateways.Listener]bool // parents may overlap
 	if len(r.Parents) > 1 {
 		seen = map[*gateways.Listener]bool{}
@@ -103,7 +103,7 @@ func placesOf(r *gateways.Route) (places []place) {
 				}
 				claimed := l.Unreserved.Allows(host)
 				if written == routing.AnyHost {
-					claimed = claimed && forwards && isExact(host)
+					claimed = claimed && hasBackend && isExact(host)
 				}
 				places = append(places, place{l, host, written, claimed})
 			}
@@ -188,6 +188,44 @@ func (b *gatewayBuilder) addListenerRoute(r *route, shared *routing.Route) {
 		}
 	}
 	r.Replaced = protected && !unprotected
+	for _, parent := range r.Parents {
+		b.warnOfOpenListener(r, shared, parent.Listeners)
+	}
+}
+
+// warnOfOpenListener gives a route a problem if one of its references means several listeners, and one of them leads around the
+// protection of another. The usual case is a login on port 443, and none on port 80.
+func (b *gatewayBuilder) warnOfOpenListener(r *route, shared *routing.Route, listeners []*gateways.Listener) {
+	if len(listeners) < 2 || !forwards(r.Route) {
+		return
+	}
+	hasAllowList := func(r *routing.Route) bool { return len(r.Allow) > 0 }
+	redirects := func(r *routing.Route) bool { return r.RedirectToHTTPS }
+	demands := func(l *gateways.Listener, has func(*routing.Route) bool) bool {
+		return has(shared) || slices.ContainsFunc(b.listeners[l].guards, func(g *guard) bool { return has(&g.route) })
+	}
+	for _, protection := range []func(*routing.Route) bool{hasLogin, hasAllowList} {
+		var with, without *gateways.Listener
+		for _, l := range listeners {
+			switch {
+			case b.listeners[l] == nil:
+			case demands(l, protection):
+				with = l
+			case l.Protocol != routing.ListenerHTTP || !demands(l, redirects):
+				without = l
+			}
+		}
+		if with != nil && without != nil {
+			b.problems.add(r.ingress, reasonOpenListener, "the listener %s serves the route without the login or the allow list of the "+
+				"listener %s; in spec.parentRefs, name each listener that is meant by its sectionName", without.Name, with.Name)
+			return
+		}
+	}
+}
+
+// forwards reports whether a route has a backend.
+func forwards(r *gateways.Route) bool {
+	return slices.ContainsFunc(r.Spec.Rules, func(rule routes.Rule) bool { return len(rule.Backends) > 0 })
 }
 
 // placed returns the candidates of a route as they are served on one of its hosts.

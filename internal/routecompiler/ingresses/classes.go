@@ -3,7 +3,6 @@ package ingresses
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 
 	networkingv1 "k8s.io/api/networking/v1"
@@ -108,14 +107,21 @@ func hasAddress(c *networkingv1.IngressClass) bool {
 	return hasEntrance(c) && !metav1.HasAnnotation(c.ObjectMeta, routing.GatewayAnnotation)
 }
 
+// limitsClients reports whether the guard of a class refuses some clients, or all.
+func limitsClients(c *networkingv1.IngressClass) bool {
+	annotations, misplaced := guardAnnotations(c)
+	for key, value := range annotations[allListeners] {
+		if mightProtect(key, value) {
+			return true
+		}
+	}
+	return misplaced.fault != ""
+}
+
 // sharing returns a Problem for each class but the first that nothing sets apart at the default entrance. People have two classes
 // to keep the LAN's applications off the Internet. The built-in names count as one class, if any of the served Ingresses has one.
 func (l ownClasses) sharing(served []*networkingv1.Ingress) (out []Problem) {
-	plain := slices.DeleteFunc(slices.Clone(l), func(c *networkingv1.IngressClass) bool {
-		protections, _ := guardAnnotations(c)
-		limitsClients := func(key string) bool { return mightProtect(key, protections[allListeners][key]) }
-		return hasEntrance(c) || slices.ContainsFunc(slices.Collect(maps.Keys(protections[allListeners])), limitsClients)
-	})
+	plain := slices.DeleteFunc(slices.Clone(l), func(c *networkingv1.IngressClass) bool { return hasEntrance(c) || limitsClients(c) })
 	var first string
 	for _, ing := range served {
 		if c := l.of(ing); c == nil || c.Name == Class && slices.Contains(plain, c) {

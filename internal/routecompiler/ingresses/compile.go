@@ -6,6 +6,7 @@ package ingresses
 import (
 	"cmp"
 	"slices"
+	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -90,7 +91,7 @@ func (c *Compiler) Compile(objects Objects) Result {
 		return out // the hosts keep their owners
 	}
 	out.Served = served(objects)
-	in.ingresses = c.readIngresses(out.Served)
+	in.ingresses = c.readIngresses(out.Served, in.classes)
 	in.routes = c.readRoutes(in.model)
 	b, record := c.buildWithinLimits(in, out.Owners.Data)
 	out.Owners.Data = record
@@ -113,12 +114,15 @@ func (c *Compiler) secrets(objects Objects) secretReader {
 	return secretReader{objects: objects, keyPairs: &c.keyPairs}
 }
 
-func (c *Compiler) readIngresses(served []*networkingv1.Ingress) []*ingress {
+func (c *Compiler) readIngresses(served []*networkingv1.Ingress, classes ownClasses) []*ingress {
 	list := make([]*ingress, len(served))
 	withRegexps := regexpHostsOf(served)
+	protecting := slices.DeleteFunc(slices.Clone(classes), func(class *networkingv1.IngressClass) bool { return !limitsClients(class) })
 	for i, ing := range served {
 		hosts := withRegexps.of(ing)
-		list[i] = c.ingresses.GetVariant(ing, strings.Join(hosts, ","), func() *ingress { return parse(ing, hosts) })
+		classProtects := slices.Contains(protecting, classes.of(ing))
+		variant := strconv.FormatBool(classProtects) + strings.Join(hosts, ",")
+		list[i] = c.ingresses.GetVariant(ing, variant, func() *ingress { return parse(ing, hosts, classProtects) })
 	}
 	return list
 }

@@ -121,6 +121,49 @@ func TestADenyListReplacesNoPolicy(t *testing.T) {
 	}
 }
 
+func TestAWayAroundAListenersProtectionIsReported(t *testing.T) {
+	const (
+		onB  = "b.listener.wherry.dev/"
+		list = "allowlist-source-range: 10.0.0.0/8"
+		both = "parentRefs: [{name: edge, namespace: net, sectionName: a}, {name: edge, namespace: net, sectionName: b}]"
+	)
+	for _, tt := range []struct {
+		name, gateway, route string
+		reported             bool
+	}{
+		{"a login", onB + singleSignOn, plainApp, true},
+		{"a list", onB + list, plainApp, true},
+		{"a list is no login", onB + singleSignOn, annotatedApp(list), true},
+		{"the route's own login", onB + singleSignOn, annotatedApp(singleSignOn), false},
+		{"a redirect to HTTPS", onB + singleSignOn + ", a.listener.wherry.dev/force-ssl-redirect: 'true'", plainApp, false},
+		{"both listeners by name", onB + singleSignOn, strings.Replace(plainApp, onEdge, both, 1), false},
+		{"all listeners", singleSignOn, plainApp, false},
+	} {
+		c := newGatewayCluster(t)
+		c.apply(edge(twoListeners, "annotations: {"+tt.gateway+"}"), tt.route)
+		got := c.settle().Problems
+		if slices.ContainsFunc(got, func(p Problem) bool { return p.Reason == reasonOpenListener }) != tt.reported {
+			t.Errorf("%s: the problems are %v, want a report: %v", tt.name, got, tt.reported)
+		}
+	}
+}
+
+func TestBrokenPathsOfAProtectedClassStayClosed(t *testing.T) {
+	for _, parts := range [][]string{
+		{"x/admin/.* web ImplementationSpecific"},
+		{"x/admin/(?!login) web ImplementationSpecific", "use-regex: true"},
+	} {
+		c := newGatewayCluster(t)
+		c.classes = []*networkingv1.IngressClass{{ObjectMeta: c.meta("/sso"), Spec: networkingv1.IngressClassSpec{Controller: Controller}}}
+		c.ingress("a/public", "x/ web")
+		c.ingress("a/admin", append(parts, "kubernetes.io/ingress.class: sso")...)
+		c.settle() // the compiler remembers the Ingress as unprotected
+		c.classes[0].ObjectMeta = c.meta("/sso")
+		c.classes[0].Annotations = map[string]string{nginx + "auth-url": "http://sso"}
+		c.expectProtections(parts[0], "503 open")
+	}
+}
+
 func TestDeletingAPolicyOpensNothing(t *testing.T) {
 	for _, tt := range []struct{ policy, target, replacement, closed, replaced string }{
 		{"SecurityPolicy a/p", "kind: HTTPRoute, name: app", annotatedApp(singleSignOn), "503 503", "sso sso"},

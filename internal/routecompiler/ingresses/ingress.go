@@ -39,9 +39,10 @@ type ingress struct {
 }
 
 // parse takes the sorted hosts on which the Ingress's namespace uses regular expressions.
-func parse(ing *networkingv1.Ingress, regexpHosts []string) *ingress {
+func parse(ing *networkingv1.Ingress, regexpHosts []string, classProtects bool) *ingress {
 	in := &ingress{Ingress: ing}
 	in.readAnnotations()
+	in.classProtects = classProtects
 	in.route.Source = routing.Source{APIVersion: "networking.k8s.io/v1", Kind: "Ingress", Namespace: ing.Namespace, Name: ing.Name,
 		UID: string(ing.UID)}
 	in.size += encodedSize(in.route, in.realm, in.authSecret, in.affinity.Cookie, in.affinity.Path)

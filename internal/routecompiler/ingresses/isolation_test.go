@@ -48,7 +48,7 @@ func TestSizesBoundTheJSON(t *testing.T) {
 		s.Data["tls.crt"] = append(s.Data["tls.crt"], control...)
 		var list []*ingress
 		for i, parts := range ingresses {
-			list = append(list, parse(c.ingress(fmt.Sprint(namespace, "/", long, i), strings.Split(parts, "; ")...), nil))
+			list = append(list, parse(c.ingress(fmt.Sprint(namespace, "/", long, i), strings.Split(parts, "; ")...), nil, false))
 		}
 		b := c.compiler.newBuild(inputs{objects: c, model: &gateways.Model{}, ingresses: list}, maxSize)
 		b.fill(nil)

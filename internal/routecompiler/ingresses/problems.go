@@ -57,6 +57,8 @@ const (
 	reasonAuthServer  = "AuthServerNotShared"
 	reasonCanary      = "CanaryIgnored"
 	reasonCertificate = "CertificateNotUsed"
+
+	reasonOpenListener = "UnprotectedListener"
 )
 
 // LacksObject reports whether the problem may be only that a Secret, a Service, a Gateway or an endpoint does not exist yet.

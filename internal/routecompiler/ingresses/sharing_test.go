@@ -107,7 +107,7 @@ func TestGuestsOfWildcardsAreWithinTheLimit(t *testing.T) {
 	for i := range 200 {
 		rules = append(rules, fmt.Sprintf("*.%d/ web", i))
 	}
-	list := []*ingress{parse(c.ingress("a/owner", append(rules, shareHosts+": *")...), nil)}
+	list := []*ingress{parse(c.ingress("a/owner", append(rules, shareHosts+": *")...), nil, false)}
 	measure := func() int {
 		b := c.compiler.newBuild(inputs{objects: c, model: &gateways.Model{}, ingresses: list}, limit)
 		b.fill(nil)
@@ -119,7 +119,7 @@ func TestGuestsOfWildcardsAreWithinTheLimit(t *testing.T) {
 	}
 	alone := measure()
 	for i := range guests {
-		list = append(list, parse(c.ingress(fmt.Sprintf("%063d/%0253d", i, i), append(rules, lan)...), nil))
+		list = append(list, parse(c.ingress(fmt.Sprintf("%063d/%0253d", i, i), append(rules, lan)...), nil, false))
 	}
 	if added := measure() - alone; added > guests*limit {
 		t.Errorf("%d guests add %d bytes to the feed, want at most their limits of %d each", guests, added, limit)
