@@ -155,7 +155,7 @@ func TestRemedyIsCheckedOnceBeforeItsAlert(t *testing.T) {
 	}
 }
 
-func TestOneNamespaceCannotCrowdOthersOut(t *testing.T) {
+func TestOneNamespaceDisplacesNoOther(t *testing.T) {
 	for _, tt := range []struct {
 		name                 string
 		before, after, bytes int
@@ -185,7 +185,7 @@ func TestOneNamespaceCannotCrowdOthersOut(t *testing.T) {
 	}
 }
 
-func TestVolumesCannotCrowdNodesOut(t *testing.T) {
+func TestVolumesDisplaceNoNode(t *testing.T) {
 	found := reportOf()
 	for i := range maxTracked {
 		found.Findings = append(found.Findings, &problems.Finding{Key: api.Key{Resource: "persistentvolumes", Name: fmt.Sprint(i)}})

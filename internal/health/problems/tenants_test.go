@@ -35,6 +35,7 @@ func TestOneNamespaceCannotSilenceAnother(t *testing.T) {
 		eve = `eve: {kind: Ingress, metadata: {name: a, namespace: eve, ` + silence + `},
 			spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}}`
 		guest = `ingress: {metadata: {annotations: {wherry.dev/share-hosts-with: eve}}},
+			owners: {kind: ConfigMap, metadata: {name: wherry-ingress-hosts, namespace: kube-system}, data: {shop.example.com: shop}},
 			eve: {kind: Ingress, metadata: {name: a, namespace: eve, ` + silence + `}, spec: {rules: [{host: shop.example.com,
 			http: {paths: [{path: /longer, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`
 		webhook = `deployment: {metadata: {` + silence + `}}, hook: {kind: ValidatingWebhookConfiguration,
@@ -72,7 +73,7 @@ func TestLyingNodeChangesNoProblemOfOthers(t *testing.T) {
 	own := decodeAs[*corev1.Pod](patchOf(`{kind: Pod, metadata: {name: p, namespace: eve}, spec: {nodeName: n2, containers: [{name: c}]}}`))
 	for _, lie := range lyingnode.All() {
 		liar := lie.Node(decodeAs[*corev1.Node](healthy()["n2"]), decodeAs[*corev1.Node](healthy()["n1"]))
-		lies := patch{"n2": decodeAs[patch](liar), "own": decodeAs[patch](lie.Pod(own))}
+		lies := patch{"n2": liar, "own": lie.Pod(own)}
 		for _, name := range []string{"fine with backups and a certificate", "container crashes", "node lost"} {
 			if got, want := loud(broken(t, cases()[name], lies), "shop"), loud(broken(t, cases()[name]), "shop"); got != want {
 				t.Errorf("%s, %s: the problems are those of %q, want %q", lie.Name, name, got, want)

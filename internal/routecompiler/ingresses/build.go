@@ -106,6 +106,7 @@ func (b *build) fill(old map[string]string) map[string]string {
 		claimants = append(claimants, r.ingress)
 	}
 	record := b.owners.assign(claimants, old)
+	b.owners.noteAttachments(b.in.routes)
 	for _, e := range b.in.entrances {
 		b.addIngresses(e)
 	}

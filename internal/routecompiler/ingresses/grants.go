@@ -61,9 +61,11 @@ func (o *hostOwners) servable(r *route, p place) bool {
 func (o *hostOwners) noteAttachments(list []*route) {
 	for _, r := range list {
 		for _, p := range r.places {
-			h := o.hosts[p.host]
+			if !p.listener.Guest {
+				continue
+			}
 			tenant := p.listener.Object.Namespace
-			if p.listener.Guest && h != nil && h.admits(r.Namespace) && !slices.Contains(h.attachedTo, tenant) {
+			if h := o.hosts[p.host]; h != nil && h.admits(r.Namespace) && !slices.Contains(h.attachedTo, tenant) {
 				h.attachedTo = append(h.attachedTo, tenant)
 			}
 		}
@@ -114,7 +116,6 @@ func (b *gatewayBuilder) filterGuests() map[*gateways.Listener]routing.NameFilte
 	if len(guests) == 0 {
 		return nil
 	}
-	b.owners.noteAttachments(b.routes)
 	covered := map[string][]string{} // by the host names of listeners
 	for name := range b.owners.hosts {
 		for hostname := range routing.Covering(name) {
@@ -173,6 +174,46 @@ func (b *gatewayBuilder) warnOwners(guests guestListeners) {
 					break
 				}
 			}
+		}
+	}
+}
+
+// withholdForeignHosts adds an empty host to an entrance for each name that is served elsewhere, if another namespace's wildcard or
+// catch-all Ingress would get its requests here. Public DNS often leads all names of a domain to one entrance.
+func (b *build) withholdForeignHosts(e *entrance, local *hostOwners) {
+	takers := map[string][]string{} // namespaces, by wildcard or AnyHost
+	note := func(host, namespace string) {
+		if !isExact(host) && b.owners.grant(host, namespace, nil) >= mayServe && !slices.Contains(takers[host], namespace) {
+			takers[host] = append(takers[host], namespace)
+		}
+	}
+	for _, in := range e.list {
+		for _, name := range in.hosts {
+			note(name, in.Namespace)
+		}
+		if in.Spec.DefaultBackend != nil {
+			note(routing.AnyHost, in.Namespace)
+		}
+	}
+	if len(takers) == 0 {
+		return
+	}
+	routed := map[string]bool{} // by the entrance's Gateway, where a host of the Ingresses would hide the route
+	for _, r := range b.in.routes {
+		for _, p := range r.places {
+			if p.listener.Gateway == e.resolved && b.owners.servable(r, p) {
+				routed[p.host] = true
+			}
+		}
+	}
+	for name, h := range b.owners.hosts {
+		servedHere := local.hosts[name] != nil && !local.hosts[name].routesOnly
+		if servedHere || routed[name] || !isExact(name) {
+			continue
+		}
+		refused := func(namespace string) bool { return b.owners.grant(name, namespace, nil) == noRight }
+		if slices.ContainsFunc(takers[routing.WildcardOf(name)], refused) || slices.ContainsFunc(takers[routing.AnyHost], refused) {
+			local.hosts[name] = &host{Host: &routing.Host{Namespaces: h.Namespaces}, name: name, owner: h.owner}
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/wherry-project/wherry/internal/routing"
 )
@@ -133,4 +134,31 @@ func TestPortsOfAGuestAreLimited(t *testing.T) {
 	}
 	c.apply(setOf("a", "protocol: HTTP, port: 81")...)
 	c.expectGateways(expectation{hosts: "edge:81:/ />a/web", problems: []string{"ListenerSet b/set16: TooManyListeners!"}})
+}
+
+func TestWildcardGetsNoForeignHostAtAnotherEntrance(t *testing.T) {
+	for _, tt := range []struct{ name, ingress, rule, gateway, want string }{
+		{"another namespace's wildcard", "b/all", "*.shop.home.arpa/ web", "", "nas[a] www[a]"},
+		{"another namespace's catch-all", "b/all", "/ web", "", "nas[a] www[a]"},
+		{"the owner's wildcard", "a/all", "*.shop.home.arpa/ web", "", ""},
+		{"on the route's Gateway", "b/all", "*.shop.home.arpa/ web", "net/edge", "nas[a]"},
+	} {
+		c := newGatewayCluster(t)
+		c.settings("{ingress-gateway: '" + tt.gateway + "'}")
+		class := &networkingv1.IngressClass{ObjectMeta: c.meta("/inside"), Spec: networkingv1.IngressClassSpec{Controller: Controller}}
+		class.Annotations = states{"metallb.io/loadBalancerIPs": "10.0.0.9"}
+		c.classes = append(c.classes, class)
+		c.apply(shopRoute)
+		c.ingress("a/nas", "nas.shop.home.arpa/ web", "kubernetes.io/ingress.class: inside")
+		c.ingress(tt.ingress, tt.rule)
+		var got []string
+		for _, label := range []string{"nas", "www"} {
+			if h := c.settle().Config.Hosts[label+".shop.home.arpa"]; h != nil && len(h.Routes) == 0 {
+				got = append(got, fmt.Sprint(label, h.Namespaces))
+			}
+		}
+		if strings.Join(got, " ") != tt.want {
+			t.Errorf("%s: the default entrance withholds %q, want %q", tt.name, got, tt.want)
+		}
+	}
 }
