@@ -17,7 +17,7 @@ type guard struct {
 	// route has the protections, and size is what they add to another route.
 	route routing.Route
 	size  int
-	// closure, if it has a fault, closes the routes. With unlessProtected, it closes only the routes without any protection.
+	// closure, if it has a fault, closes the routes. With unlessProtected, it closes only those without a login or their own allow list.
 	closure
 	unlessProtected bool
 }
@@ -60,7 +60,8 @@ func guarded(r *routing.Route, guards []*guard, b *budget) (*routing.Route, clos
 			closed = cmp.Or(closed, g.addTo(&out))
 		}
 	}
-	if out.Unavailable == "" && !hasProtection(&out) {
+	// The allow list of an internal Gateway replaces no route's login: the whole LAN would get in.
+	if out.Unavailable == "" && !hasLogin(&out) && len(r.Allow) == 0 {
 		closed = cmp.Or(closed, ifUnprotected)
 	}
 	if closed.fault != "" {

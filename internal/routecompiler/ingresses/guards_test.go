@@ -121,6 +121,15 @@ func TestADenyListReplacesNoPolicy(t *testing.T) {
 	}
 }
 
+func TestAGatewaysAllowListReplacesNoPolicyOfARoute(t *testing.T) {
+	c := newGatewayCluster(t)
+	gateway := edge(twoListeners, "annotations: {allowlist-source-range: 10.0.0.0/8}")
+	c.apply(gateway, plainApp, "SecurityPolicy a/p: oidc: {}, targetRef: {kind: HTTPRoute, name: app}")
+	c.expectProtections("with the policy", "503 503")
+	c.drop("SecurityPolicy a/p")
+	c.expectProtections("without the policy", "503 503")
+}
+
 func TestAWayAroundAListenersProtectionIsReported(t *testing.T) {
 	const (
 		onB  = "b.listener.wherry.dev/"
