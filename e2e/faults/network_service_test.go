@@ -62,19 +62,20 @@ func TestFirewall(t *testing.T) {
 		fixture.PairPod("two", "n2"))
 	harness.AwaitReady(t, ns, "client", "one", "two")
 	fixture.AwaitAnswers(t, ns, "one", "two")
-	ufw := func(args ...string) string {
+	ufw := func(args ...string) {
 		t.Helper()
 		out, err := harness.Shared.Exec(t.Context(), "n1", append([]string{"ufw"}, args...)...)
 		if err != nil {
 			t.Fatalf("ufw %s: %s, %v", strings.Join(args, " "), out, err)
 		}
-		return out
 	}
 	defer ufw("--force", "reset")
 	for range 3 {
 		ufw("--force", "enable")
-		if out := ufw("status", "verbose"); !strings.Contains(out, "deny (incoming), allow (outgoing), deny (routed)") {
-			t.Fatalf("ufw blocks nothing: %s", out)
+		// `ufw status` shows the policy for forwarding only while ip_forward is 1.
+		out, err := harness.Shared.Exec(t.Context(), "n1", "iptables", "-S")
+		if err != nil || !strings.Contains(out, "-P INPUT DROP") || !strings.Contains(out, "-P FORWARD DROP") {
+			t.Fatalf("ufw blocks nothing: %s, %v", out, err)
 		}
 		begun := time.Now()
 		fixture.AwaitAnswers(t, ns, "one", "two")
