@@ -150,9 +150,10 @@ func (r *Reader) settings(daemon string) ([]byte, error) {
 	return fileTail(filepath.Join(r.configs, daemon+".yaml"), MaxText)
 }
 
-// doctor runs the command, so that the daemons need not link the checks.
+// doctor runs the command, so that the daemons need not link the checks. The check noded repeats errors of the log, which a
+// report may contain only after the log's filter.
 func (r *Reader) doctor(ctx context.Context) ([]byte, error) {
-	text, err := output(ctx, MaxText, filepath.Join(r.programs, "wherry"), "doctor")
+	text, err := output(ctx, MaxText, filepath.Join(r.programs, "wherry"), "doctor", "--skip=noded")
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 1 {
 		return text, nil // it has found a problem
 	}

@@ -29,15 +29,15 @@ func scriptedReader(t *testing.T, files map[string]string) *Reader {
 
 func TestBothDaemons(t *testing.T) {
 	r := scriptedReader(t, map[string]string{
-		"wherry":        "#!/bin/sh\necho problem of $1 >&2; exit 1",
+		"wherry":        "#!/bin/sh\necho problem of $* >&2; exit 1",
 		"controld":      "#!/bin/sh\necho controld version v2",
 		"journalctl":    "#!/bin/sh\necho $1",
 		"controld.yaml": "name: c1\n",
 		"stderr":        "own log\n",
 	})
 	for daemon, want := range map[string]string{
-		Noded:    "noded version v1\n|problem of doctor\n|{\"max-pods\":7}|own log\n",
-		Controld: "controld version v2\n|problem of doctor\n|name: c1\n|--unit=controld.service\n",
+		Noded:    "noded version v1\n|problem of doctor --skip=noded\n|{\"max-pods\":7}|own log\n",
+		Controld: "controld version v2\n|problem of doctor --skip=noded\n|name: c1\n|--unit=controld.service\n",
 	} {
 		d, err := r.Read(t.Context(), daemon)
 		got := fmt.Sprintf("%s|%s|%s|%s",
