@@ -92,7 +92,7 @@ func BuiltIn() Chain {
 		{Name: "ControllerState", Admit: Only(preserveState), Once: true},
 		{Name: "DefaultResources", Admit: Only(defaultResources)},
 		{Name: "NodeRestriction", Admit: Only(RestrictNode), Once: true},
-		{Name: "IngressKeyProtection", Admit: Only(protectIngressKey), Once: true},
+		{Name: "IngressdRestriction", Admit: Only(restrictIngressd), Once: true},
 		{Name: "DefaultTolerationSeconds", Admit: Only(defaultTolerations)},
 		{Name: "ServiceAccount", Admit: Only(serviceAccount)},
 		{Name: "Priority", Admit: Only(priority)},

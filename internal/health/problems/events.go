@@ -10,12 +10,13 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
+	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// eventIndex has the newest Event for each query.
-type eventIndex map[eventQuery]*api.Record
+// eventIndex has the Events for each query, the newest last.
+type eventIndex map[eventQuery][]*api.Record
 
 // eventQuery selects the Events about one object.
 type eventQuery struct {
@@ -38,10 +39,11 @@ func indexEvents(snap *store.Snapshot) eventIndex {
 		}
 		for _, filter := range filters {
 			query := eventQuery{namespace: r.Namespace, uid: fields.Get("involvedObject.uid"), filter: filter}
-			if index[query] == nil || index[query].Revision <= r.Revision {
-				index[query] = r
-			}
+			index[query] = append(index[query], r)
 		}
+	}
+	for _, list := range index {
+		slices.SortStableFunc(list, func(a, b *api.Record) int { return cmp.Compare(a.Revision, b.Revision) })
 	}
 	return index
 }
@@ -63,19 +65,24 @@ func (s *search) event(obj metav1.Object, filter string) *corev1.Event {
 		uid:       string(obj.GetUID()),
 		filter:    filter,
 	}
-	r := s.events()[query]
-	if r == nil {
-		return &corev1.Event{}
+	for _, r := range slices.Backward(s.events()[query]) {
+		e := get[*corev1.Event](s, r.Key)
+		if e == nil || !mayKnow(s, e.Source, obj, filter) {
+			continue // a forged Event must not hide a true one
+		}
+		if s.recent(lastSeen(e), eventLife(e.Reason)) {
+			return e
+		}
+		break
 	}
-	e := get[*corev1.Event](s, r.Key)
-	if e == nil || !s.recent(lastSeen(e), eventLife(e.Reason)) || !mayKnow(s, e.Source, obj) {
-		return &corev1.Event{}
-	}
-	return e
+	return &corev1.Event{}
 }
 
 // mayKnow reports whether the node that has written an Event, if any, can know about the object. A node can name any UID.
-func mayKnow(s *search, source corev1.EventSource, obj metav1.Object) bool {
+func mayKnow(s *search, source corev1.EventSource, obj metav1.Object, filter string) bool {
+	if source.Component == routing.Name { // root on a node has ingressd's token
+		return filter == "CertificateFailed"
+	}
 	node := source.Host
 	if source.Component != "kubelet" || node == "" {
 		return true

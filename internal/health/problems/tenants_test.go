@@ -82,6 +82,23 @@ func TestLyingNodeChangesNoProblemOfOthers(t *testing.T) {
 	}
 }
 
+func TestForgedEventNeitherCausesNorHidesAProblem(t *testing.T) {
+	event := func(name, source, at string) patch {
+		return patchOf(`{pod: {status: {startTime: "2030-01-01T11:00:00Z"}},
+			` + name + `: {kind: Event, metadata: {name: ` + name + `}, involvedObject: {uid: PersistentVolumeClaim/data}, type: Warning,
+			reason: VolumeConditionAbnormal, lastTimestamp: "2030-01-01T` + at + `:00Z", message: damaged, source: ` + source + `}}`)
+	}
+	genuine := event("earlier", "{component: kubelet, host: n1}", "12:00")
+	for _, forger := range []string{"{component: kubelet, host: n2}", "{component: ingressd, host: n1}"} {
+		if got := loud(broken(t, event("later", forger, "12:00")), "shop"); got != "" {
+			t.Errorf("an Event of %s causes problems of %q", forger, got)
+		}
+		if loud(broken(t, genuine, event("later", forger, "01:00")), "shop") == "" {
+			t.Errorf("an Event of %s hides the claim's problem", forger)
+		}
+	}
+}
+
 func TestEventsCountOnlyFromTheObjectsNode(t *testing.T) {
 	for node, wantProblem := range map[string]bool{"n1": true, "n2": false} {
 		r := broken(t, patchOf(`{pod: {status: {startTime: "2030-01-01T11:00:00Z"}},

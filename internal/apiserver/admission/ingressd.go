@@ -10,11 +10,14 @@ import (
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
-// protectIngressKey keeps ingressd, which writes the other Secrets of its namespace, from writing its key. Root on a node has
-// ingressd's token, and a new key restarts ingressd on all nodes.
-func protectIngressKey(r *Request) error {
+// restrictIngressd limits ingressd's token, which root on a node has. It cannot write Events in another's name, nor ingressd's key,
+// since a new key restarts ingressd on all nodes.
+func restrictIngressd(r *Request) error {
 	if r.User.Name != "system:serviceaccount:"+routing.Namespace+":"+routing.Name {
 		return nil
+	}
+	if e, ok := r.Object.(*corev1.Event); ok {
+		e.Source.Component = routing.Name
 	}
 	if secret, ok := cmp.Or(r.Object, r.Old).(*corev1.Secret); ok && secret.Name == routing.KeySecret {
 		return apierr.Forbidden("secrets", secret.Name, errors.New("only the cluster and its administrators may write ingressd's key"))
