@@ -78,7 +78,8 @@ func (b *body) terms() {
 // ownBackoff checks rule 8: a loop that waits for d and doubles it must use backoff, and so must a
 // shift such as d << min(n, 10).
 func (b *body) ownBackoff() {
-	if layer, _ := b.layer(b.source.dir); layer <= 1 {
+	ofBackoff, _ := b.layer("internal/base/backoff")
+	if layer, _ := b.layer(b.source.dir); layer <= ofBackoff {
 		return // it cannot import backoff
 	}
 	ast.Inspect(b.file, func(n ast.Node) bool {
