@@ -18,7 +18,10 @@ import (
 var statePrefixes = []string{
 	claims.LocalDriver + "/",
 	"internal.wherry/",
-	"wherry.dev/manifest-",
+	"wherry.dev/manifest-hash",
+	"wherry.dev/manifest-member",
+	"wherry.dev/mac-addresses",
+	"wherry.dev/ports-in-use",
 	"wherry.dev/restored-by",
 	"wherry.dev/service-",
 	hostdirs.FenceAnnotation,
@@ -28,6 +31,7 @@ var statePrefixes = []string{
 	rollback.Finalizer,
 	rollback.RecordAnnotation,
 	rollback.RequestAnnotation,
+	rollback.SnapshotOf,
 }
 
 func isState(key string) bool {

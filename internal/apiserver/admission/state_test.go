@@ -6,6 +6,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/basickinds"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 )
 
@@ -19,7 +20,7 @@ spec: {template: {metadata: {annotations: {wherry.dev/config-hash: b}}}}}`
 		namespace = "{apiVersion: v1, kind: Namespace, metadata: {name: live, annotations: {"
 		fence     = `wherry.dev/restoring-directories: "[]"}}}`
 	)
-	table := kinds()
+	table := api.NewKinds(basickinds.All()...)
 	for _, tt := range []struct {
 		name, resource, old, sent, want string
 		patch, inProcess                bool
