@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
-	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
@@ -123,7 +122,9 @@ func (c *Members) storeLocked(m record) {
 	}
 	err := m.save(c.file)
 	c.unsaved = err != nil
-	faults.Set(c.log, "write cluster.json failed", err)
+	if err != nil {
+		c.log.Warn("write cluster.json failed", "err", err)
+	}
 }
 
 // Seeds returns all addresses to try when no member answers at its known address.
