@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
@@ -54,7 +55,18 @@ type Checker struct{ fields []plan }
 
 // NewChecker returns the Checker for the type of obj, a pointer to a struct. The type may contain the table's types
 // anywhere, as a CronJob contains a pod template.
-func NewChecker(obj any) *Checker { return &Checker{compile(reflect.TypeOf(obj).Elem(), parse(table))} }
+// Only the first call for a type is slow.
+func NewChecker(obj any) *Checker {
+	t := reflect.TypeOf(obj).Elem()
+	c, ok := checkers.Load(t)
+	if !ok {
+		c, _ = checkers.LoadOrStore(t, &Checker{compile(t, parse(table))})
+	}
+	return c.(*Checker)
+}
+
+// checkers maps a reflect.Type to its *Checker.
+var checkers sync.Map
 
 // Check returns the findings in obj, in the order of the type's fields. It does not modify obj.
 func (c *Checker) Check(obj any) []Finding {

@@ -1,9 +1,7 @@
 package admission
 
 import (
-	"reflect"
 	"slices"
-	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
@@ -18,17 +16,12 @@ import (
 // SupportedFields returns the plug-in that refuses, drops or warns about the fields that Wherry does not act on. It must run
 // after the last mutation, and before the plug-ins that trust these fields.
 func SupportedFields() Plugin {
-	var checkers sync.Map // by Go type
 	return Plugin{Name: "SupportedFields", Admit: Only(func(r *Request) error {
 		if r.Object == nil {
 			return nil
 		}
-		c, ok := checkers.Load(reflect.TypeOf(r.Object))
-		if !ok {
-			c, _ = checkers.LoadOrStore(reflect.TypeOf(r.Object), support.NewChecker(r.Object))
-		}
 		warnSysctls(r)
-		return supported(r, c.(*support.Checker))
+		return supported(r, support.NewChecker(r.Object))
 	})}
 }
 

@@ -161,7 +161,7 @@ func TestOpenUntilReplaced(t *testing.T) {
 	}
 }
 
-func TestAFilterOrAListHidesNoOtherProtection(t *testing.T) {
+func TestOtherProtectionsCountBesideAFilterOrAList(t *testing.T) {
 	plugin := func(config string) string {
 		return manifest("traefik.io/v1alpha1/Middleware", "p", "plugin: {"+config+"}") +
 			ingress("app", "traefik", "/", traefikRouter+"middlewares: default-p@kubernetescrd")

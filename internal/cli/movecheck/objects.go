@@ -31,7 +31,6 @@ func checkObjects(c *cluster, r *report) error {
 	if err != nil {
 		return err
 	}
-	checkers := map[*api.Kind]*support.Checker{}
 	for _, o := range c.objects {
 		if !c.live {
 			checkRendered(o, r)
@@ -43,10 +42,7 @@ func checkObjects(c *cluster, r *report) error {
 		case o.undecoded != nil:
 			reportInvalid(o, o.undecoded, r)
 		case o.typed != nil:
-			if checkers[o.rules] == nil {
-				checkers[o.rules] = support.NewChecker(o.typed)
-			}
-			checkAdmission(o, checkers[o.rules], r)
+			checkAdmission(o, support.NewChecker(o.typed), r)
 			checkPod(c, o, r)
 		case o.group == gatewayv1.GroupName:
 			if hint := served.Hint(o.Kind, version); hint != "" {

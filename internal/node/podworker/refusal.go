@@ -3,7 +3,6 @@ package podworker
 import (
 	"errors"
 	"strings"
-	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -11,8 +10,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api/support"
 	"github.com/wherry-project/wherry/internal/settings"
 )
-
-var podFields = sync.OnceValue(func() *support.Checker { return support.NewChecker(&corev1.Pod{}) })
 
 // admission decides whether a pod may start on the node, and when.
 type admission struct {
@@ -50,7 +47,7 @@ func (a admission) refusal(pod *corev1.Pod) *problem {
 // checkFields returns an error for a restriction that this node would not apply. The API may have another
 // version.
 func checkFields(pod *corev1.Pod) error {
-	for _, f := range podFields().Check(pod) {
+	for _, f := range support.NewChecker(pod).Check(pod) {
 		if f.Verdict == support.Refused {
 			return errors.New(f.String())
 		}
