@@ -82,7 +82,7 @@ func TestLyingNodeChangesNoProblemOfOthers(t *testing.T) {
 	}
 }
 
-func TestForgedEventNeitherCausesNorHidesAProblem(t *testing.T) {
+func TestForgedEventChangesNoProblem(t *testing.T) {
 	event := func(name, source, at string) patch {
 		return patchOf(`{pod: {status: {startTime: "2030-01-01T11:00:00Z"}},
 			` + name + `: {kind: Event, metadata: {name: ` + name + `}, involvedObject: {uid: PersistentVolumeClaim/data}, type: Warning,
