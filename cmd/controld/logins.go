@@ -36,9 +36,9 @@ func (d *controld) dialService(ctx context.Context, namespace, name string, port
 	return d.calls.Streams.DialService(ctx, namespace, name, port)
 }
 
-// followUsers ends the watches and streams of local users as soon as they are revoked.
+// followUsers ends the watches and streams of a token as soon as its local user is revoked, or its key is deleted.
 func (d *controld) followUsers(ctx context.Context) error {
-	return d.cluster.Follow(ctx, store.Filter{Resource: authn.LocalUsers}, func() error {
+	return d.cluster.Follow(ctx, store.AnyOf(authn.LocalUsers, authn.TokenKeys()), func() error {
 		d.users.Recheck()
 		return nil
 	})

@@ -93,7 +93,7 @@ func (a *Authenticator) token(ctx context.Context, token string) (api.User, erro
 	}
 	u, err := a.cfg.Token(ctx, token)
 	if err == nil {
-		err = a.holdToken(ctx, token, u.Expires)
+		err = a.holdToken(ctx, token, u)
 	}
 	if err != nil {
 		return api.User{}, a.refuse(fmt.Errorf("bearer token: %w", err))

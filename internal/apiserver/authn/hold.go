@@ -6,12 +6,14 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/pki"
 )
@@ -24,7 +26,7 @@ type held struct {
 
 type holding struct {
 	state *tls.ConnectionState
-	// token is that of a local user or an OpenID provider; it is set when the request is authenticated.
+	// token is that of a local user, a service account or an OpenID provider; it is set when the request is authenticated.
 	token  atomic.Pointer[string]
 	expiry atomic.Pointer[time.Timer]
 	end    context.CancelCauseFunc
@@ -60,10 +62,10 @@ func (a *Authenticator) Hold(ctx context.Context, s *tls.ConnectionState) (_ con
 	}
 }
 
-// holdToken ties the held request in ctx, if there is one, to the accepted token of a local user or an OpenID provider.
+// holdToken ties the held request in ctx, if there is one, to the accepted token of u, if that token can lapse.
 // It then checks the token again, because a Recheck since the authentication has not seen the token.
-func (a *Authenticator) holdToken(ctx context.Context, token string, expires time.Time) error {
-	canLapse := isLocal(token) || !expires.IsZero()
+func (a *Authenticator) holdToken(ctx context.Context, token string, u api.User) error {
+	canLapse := isLocal(token) || !u.Expires.IsZero() || strings.HasPrefix(u.Name, serviceAccount)
 	if !canLapse || a.cfg.StillValid == nil {
 		return nil
 	}
@@ -71,8 +73,8 @@ func (a *Authenticator) holdToken(ctx context.Context, token string, expires tim
 	if !ok {
 		return nil
 	}
-	if h.token.CompareAndSwap(nil, new(token)) && !expires.IsZero() {
-		h.expiry.Store(time.AfterFunc(time.Until(expires), func() { h.refuse(errExpired) }))
+	if h.token.CompareAndSwap(nil, new(token)) && !u.Expires.IsZero() {
+		h.expiry.Store(time.AfterFunc(time.Until(u.Expires), func() { h.refuse(errExpired) }))
 	}
 	return a.cfg.StillValid(token)
 }
@@ -82,7 +84,7 @@ func (h *holding) refuse(why error) {
 }
 
 // Recheck ends the held requests of members and nodes whose key was removed, of users whose certificate was issued by a
-// replaced CA, and of revoked tokens. Call it when a pinned key, the CA, a local user or the OpenID providers have changed.
+// replaced CA, and of revoked tokens. Call it when a pinned key, the CA, a token key, a local user or the OpenID providers have changed.
 func (a *Authenticator) Recheck() {
 	a.held.mu.Lock()
 	all := slices.Collect(maps.Keys(a.held.all))

@@ -23,7 +23,7 @@ const LocalUsers = "users.internal.wherry"
 // localPrefix begins the token of a local user. The encoded name, a dot and the secret follow.
 const localPrefix = "wherryuser1."
 
-// errRevoked means that a token belongs to no local user, or that the OpenID providers no longer accept it.
+// errRevoked means that a token belongs to no local user, that its key was deleted, or that the OpenID providers no longer accept it.
 var errRevoked = errors.New("the user was revoked, or the token is wrong")
 
 // LocalUser is the record of a user who was added with `wherry user add`.
@@ -88,13 +88,22 @@ func (a *Accounts) local(ctx context.Context, token string, at store.At) (api.Us
 	return api.User{Name: u.Name, UID: u.UID}, nil
 }
 
-// StillValid checks a token of a local user or an OpenID provider, which this member has accepted before, against this member's
-// state. It does not block.
+// StillValid checks a token that this member has accepted before against this member's state. Of a service account's token it checks
+// only the key. It does not block.
 func (a *Accounts) StillValid(token string) error {
 	ctx := context.Background()
 	if isLocal(token) {
 		_, err := a.local(ctx, token, store.At{Level: store.Any})
 		return err
+	}
+	if _, ok := a.cfg.Static.find(token); ok { // it may name a service account
+		return nil
+	}
+	if _, keys, err := a.now(ctx); err == nil && keys.Signed(token) {
+		return nil
+	}
+	if a.cfg.External == nil {
+		return errRevoked
 	}
 	if err := a.cfg.External.StillValid(ctx, token); err != nil {
 		return fmt.Errorf("%w: %w", errRevoked, err)

@@ -6,6 +6,9 @@ import (
 	"testing"
 	"time"
 
+	authenticationv1 "k8s.io/api/authentication/v1"
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
@@ -83,4 +86,53 @@ func TestStreamEndsWithItsToken(t *testing.T) {
 			t.Errorf("after %v: %v; the other stream: %v", time.Since(began), err, account.Err())
 		}
 	})
+}
+
+func TestStreamEndsWithItsTokenKey(t *testing.T) {
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	const user = "system:serviceaccount:demo:app"
+	static, err := authn.ReadTokens(tokenFile(t, "abc,"+user+",7\n"))
+	check(err)
+	s := store.NewLocal(api.NewCodec(api.NewKinds(), 0))
+	accounts := authn.NewAccounts(authn.AccountsConfig{State: s, Issuer: "https://issuer", Static: static})
+	check(accounts.MaintainKeys(t.Context(), s))
+	accept := func(context.Context, string) (api.User, error) { return api.User{Name: user}, nil }
+	a := authn.New(authn.Config{Verifier: answer{}, Token: accept, StillValid: accounts.StillValid})
+	open := func() (streams []context.Context) {
+		r := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{ExpirationSeconds: new(int64(600))}}
+		check(accounts.Issue(s.Mem().Snapshot(), &corev1.ServiceAccount{}, r))
+		ofSecret, err := accounts.ForSecret(s.Mem().Snapshot(), &corev1.ServiceAccount{}, "token")
+		check(err)
+		for _, token := range []string{r.Status.Token, ofSecret} {
+			ctx, release := a.Hold(t.Context(), nil)
+			t.Cleanup(release)
+			_, err := a.User(ctx, nil, "Bearer "+token)
+			check(err)
+			streams = append(streams, ctx)
+		}
+		return streams
+	}
+	expect := func(key string, streams []context.Context, ended bool) {
+		a.Recheck()
+		for i, ctx := range streams {
+			if err := authn.Revoked(ctx); (err != nil) != ended {
+				t.Errorf("stream %d of the %s key: %v, want ended: %v", i, key, err, ended)
+			}
+		}
+	}
+	old := open()
+	_, _, err = accounts.RotateKeys(t.Context(), s)
+	check(err)
+	expect("replaced", old, false)
+	current := open()
+	_, _, err = accounts.ForgetKeys(t.Context(), s)
+	check(err)
+	expect("deleted", old, true)
+	expect("new", current, false)
+	check(accounts.StillValid("abc"))
 }

@@ -169,3 +169,9 @@ func uuid() string {
 	b[8] = b[8]&0x3f | 0x80
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 }
+
+// Signed reports whether one of the keys has signed a token, which may have expired or belong to a Secret.
+func (s *KeySet) Signed(token string) bool {
+	_, err := s.claims(token)
+	return err == nil
+}
