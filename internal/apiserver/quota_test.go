@@ -214,6 +214,8 @@ func TestQuotaKeys(t *testing.T) {
 	const pod = `{metadata: {name: %s}, spec: {containers: [{name: a, image: a:1,
 		resources: {limits: {ephemeral-storage: 1Gi, example.com/gpu: 1, hugepages-2Mi: 2Mi, memory: 1Gi}}}]}}`
 	for _, tt := range []struct{ key, limit, resource, text string }{
+		{"services", "1", "services", `{metadata: {name: %s}, spec: {ports: [{port: 1}]}}`},
+		{"services.nodeports", "1", "services", `{metadata: {name: %s}, spec: {type: NodePort, ports: [{port: 1}]}}`},
 		{"services.loadbalancers", "1", "services", `{metadata: {name: %s}, spec: {type: LoadBalancer, ports: [{port: 1}]}}`},
 		{"requests.ephemeral-storage", "1Gi", "pods", pod},
 		{"limits.ephemeral-storage", "1Gi", "pods", pod},

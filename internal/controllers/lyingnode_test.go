@@ -13,6 +13,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/wherry-project/wherry/internal/testkit/lyingnode"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // TestLyingNode runs the scheduler and all controllers beside a tainted node that lies about itself and its pods. The honest node
@@ -82,4 +83,19 @@ func TestLyingNodeLosesNoSnapshot(t *testing.T) {
 			w.wantReady("first")
 		}
 	})
+}
+
+func TestLyingNodeStopsNoRollback(t *testing.T) {
+	for _, lie := range lyingnode.All() {
+		t.Run(lie.Name, func(t *testing.T) {
+			withData(t, func(w *rollbackCluster) {
+				node := func(name string) *corev1.Node { return must(get[*corev1.Node](w.cluster, "nodes", "", name)) }
+				liar := w.register("liar")
+				w.begin("bad:2")
+				w.unseen(func() { must(liar.UpdateStatus(w.t.Context(), lie.Node(node("liar"), node("n1")))) })
+				w.run(pastDeadline)
+				w.want("good:1", rollback.RolledBack, "v1")
+			})
+		})
+	}
 }

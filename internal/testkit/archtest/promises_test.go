@@ -26,7 +26,7 @@ func TestPromisesNameTheirTests(t *testing.T) {
 	}
 	for _, row := range rows {
 		tests := strings.FieldsFunc(row[3], func(r rune) bool { return strings.ContainsRune("`, ", r) })
-		promisesNothing := row[2] == " none " || strings.HasPrefix(row[2], " nothing: ")
+		promisesNothing := row[2] == " none "
 		if len(tests) == 0 && !promisesNothing {
 			t.Errorf("%s: the row has no test; name it as `PACKAGE.TestName`", row[1])
 		}
