@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/loader"
@@ -168,6 +169,7 @@ func (c *composeCommands) open(name string, do func(*deploy.Project) error) erro
 		ErrOut:     c.ErrOut,
 		Progress:   func(label string) deploy.Progress { return c.transfer(label) },
 		Ask:        c.asker(),
+		ConsentKey: sync.OnceValues(consentKey),
 		PortWait:   portWait,
 		SteadyTime: 10 * time.Second,
 	}

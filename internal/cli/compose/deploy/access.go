@@ -2,6 +2,9 @@ package deploy
 
 import (
 	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -86,8 +89,10 @@ func (p *accessPlan) show(ctx context.Context, all []access, ask bool) error {
 		}
 		p.out.printf("  %v", a)
 	}
-	for _, a := range filter.Slice(asked, func(a access) bool { return !a.once }) {
-		p.record.Granted = append(p.record.Granted, a.String())
+	for _, a := range asked {
+		if grant, ok := p.grantOf(a); ok {
+			p.record.Granted = append(p.record.Granted, grant)
+		}
 	}
 	if len(asked) == 0 || !ask {
 		return nil
@@ -100,8 +105,23 @@ func (p *accessPlan) needsConsent(a access) bool {
 	if a.harmless {
 		return false
 	}
-	granted := !a.once && slices.Contains(p.record.Granted, a.String())
-	return !granted
+	grant, ok := p.grantOf(a)
+	return !ok || !slices.Contains(p.record.Granted, grant)
+}
+
+// grantOf returns the record's entry for an access, and reports whether the consent is recorded. The entry is signed, because the
+// editors of the namespace can write the record.
+func (p *accessPlan) grantOf(a access) (string, bool) {
+	if a.once {
+		return "", false
+	}
+	key, err := p.ConsentKey()
+	if err != nil { // as without a home directory; the user is then asked each time
+		return "", false
+	}
+	mac := hmac.New(sha256.New, key)
+	fmt.Fprintf(mac, "%q %q %q", p.Namespace, p.file.WorkingDir, a)
+	return hex.EncodeToString(mac.Sum(nil)), true
 }
 
 func (p *accessPlan) allAccess(pending []need) ([]access, error) {

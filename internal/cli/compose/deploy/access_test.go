@@ -208,6 +208,16 @@ func TestForgedRecordImportsNothingUnseen(t *testing.T) {
 	w.printed(keys)
 }
 
+func TestConsentOfAnotherUserDoesNotCount(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	file := "services: {a: {image: app, env_file: " + w.write(filepath.Join(t.TempDir(), ".env"), "KEY=secret") + "}}"
+	w.up(file, UpOptions{})
+	w.ConsentKey = func() ([]byte, error) { return []byte("the administrator's"), nil }
+	w.decline()
+	w.refused(w.tryUp(strings.Replace(file, "app,", "app, command: x,", 1), UpOptions{}), "the answer was not yes")
+}
+
 func TestOnlyRecordsOfComposeNamespacesCount(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)

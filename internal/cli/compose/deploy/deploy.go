@@ -58,6 +58,8 @@ type Config struct {
 	Progress    func(label string) Progress
 	// Ask returns the user's answer to a question. It is nil without a terminal.
 	Ask func(ctx context.Context, question string) (string, error)
+	// ConsentKey returns a secret of the user, which signs the consents in a project's record.
+	ConsentKey func() ([]byte, error)
 }
 
 // Project is a Compose project in a cluster. Its methods are the commands of `wherry compose`.

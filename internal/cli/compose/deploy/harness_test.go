@@ -54,7 +54,8 @@ func newFixture(t *testing.T) *fixture {
 	config.ContentType = "application/json"
 	w := &fixture{cluster: c, dir: t.TempDir(), ids: map[string]string{"app": "1"}}
 	w.Config = Config{
-		Name: "shop", Namespace: "shop",
+		ConsentKey: func() ([]byte, error) { return []byte("key"), nil },
+		Name:       "shop", Namespace: "shop",
 		Kube: kubernetes.NewForConfigOrDie(config), Dynamic: dynamic.NewForConfigOrDie(config), Images: nodeImages{w: w},
 		ClusterDomain: func(context.Context) (string, error) { return "cluster.test", nil },
 		History:       fakeHistory{w: w},

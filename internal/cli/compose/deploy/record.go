@@ -36,7 +36,7 @@ type record struct {
 	WithoutDockerSocket bool                        `json:"withoutDockerSocket,omitempty"`
 	Choices             map[string]translate.Choice `json:"choices,omitempty"`
 
-	// Granted lists the privileges and host paths that the user has seen.
+	// Granted has the signatures of the privileges and host paths that a user has seen.
 	Granted []string `json:"granted,omitempty"`
 	// Mounts says where the services have their data. It outlives `down`.
 	Mounts []mount `json:"mounts,omitempty"`
