@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2026-12-29T03:17:17Z"
+date: "2027-01-01T04:10:06Z"
 gatewayAPIChannel: experimental
 gatewayAPIVersion: v1.6.3
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: wherry-project
   project: wherry
   url: https://github.com/wherry-project/wherry
-  version: v0.0.0-1389-g9d765b8335b4
+  version: v0.0.0-2034-gcc9bb1454b3c
 kind: ConformanceReport
 mode: default
 profiles:
