@@ -51,7 +51,7 @@ func TestForgedDigestReachesNoOtherNode(t *testing.T) {
 				forged := c.get("a/web").Spec.Template.Spec.Containers[0].Image == pinned("app:1=forged")
 				if asked := len(c.second.pass(0)) > 0; asked != tt.wantAsked || forged != tt.wantForged {
 					c.Errorf("n2 asked: %v, image forged: %v; want %v, %v; findings: %q",
-					asked, forged, tt.wantAsked, tt.wantForged, c.stored())
+						asked, forged, tt.wantAsked, tt.wantForged, c.stored())
 				}
 			})
 		})
