@@ -211,7 +211,7 @@ func TestForgedRecordImportsNothingUnseen(t *testing.T) {
 func TestConsentOfAnotherUserDoesNotCount(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
-	file := "services: {a: {image: app, env_file: " + w.write(filepath.Join(t.TempDir(), ".env"), "KEY=secret") + "}}"
+	file := "services: {a: {image: app, env_file: " + w.write(filepath.Join(t.TempDir(), ".env"), "KEY=secret") + "/.env}}"
 	w.up(file, UpOptions{})
 	w.ConsentKey = func() ([]byte, error) { return []byte("the administrator's"), nil }
 	w.decline()
