@@ -195,6 +195,13 @@ func (r *Route) status(old gatewayv1.RouteStatus) gatewayv1.RouteStatus {
 		}
 		add(p.ref, withNegative(list, conditionRequired, r.condition(r.Protection)))
 	}
+	if len(r.Parents) == 0 { // the requirement outlasts a Gateway that is replaced, a typo in parentRefs, and a time without the ingress
+		for _, p := range old.Parents {
+			if p.ControllerName == routing.GatewayController && meta.FindStatusCondition(p.Conditions, conditionRequired) != nil {
+				add(p.ParentRef, withNegative(nil, conditionRequired, r.condition("")))
+			}
+		}
+	}
 	for _, ref := range r.services {
 		// A mesh that is installed answers for such a parent.
 		if !slices.ContainsFunc(others, func(p gatewayv1.RouteParentStatus) bool { return sameParent(p.ParentRef, ref, namespace) }) {

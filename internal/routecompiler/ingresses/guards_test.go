@@ -284,3 +284,14 @@ func TestClassesHaveEntrancesOfTheirOwn(t *testing.T) {
 		}
 	}
 }
+
+func TestReplacingTheGatewayOpensNoRoute(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.apply(edge(twoListeners), plainApp, "SecurityPolicy a/p: oidc: {}, targetRef: {kind: HTTPRoute, name: app}")
+	c.expectProtections("with the policy", "503 503")
+	c.drop("SecurityPolicy a/p")
+	c.drop("Gateway net/edge")
+	c.settle()
+	c.apply(edge(twoListeners))
+	c.expectProtections("on the new Gateway", "503 503")
+}
