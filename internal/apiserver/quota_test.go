@@ -151,6 +151,18 @@ spec: {storageClassName: %s, accessModes: [ReadWriteOnce], resources: {requests:
 			t.Errorf("grown to %s: %v, want %q", size, err, want)
 		}
 	}
+	obj, err = c.get("persistentvolumeclaims", "demo", "a")
+	if err != nil {
+		t.Fatal(err)
+	}
+	a = obj.(*corev1.PersistentVolumeClaim).DeepCopy()
+	a.Status.AllocatedResources = a.Spec.Resources.Requests.DeepCopy()
+	a = c.must(c.update("persistentvolumeclaims", a, "status")).(*corev1.PersistentVolumeClaim).DeepCopy()
+	a.Spec.Resources.Requests[corev1.ResourceStorage] = resource.MustParse("4Gi")
+	c.must(c.update("persistentvolumeclaims", a, ""))
+	if err := claim("c", "other", "1Gi"); err == nil || !strings.Contains(err.Error(), "used: requests.storage=10Gi") {
+		t.Errorf("a claim for the space of a request that was lowered after its disk had grown: %v", err)
+	}
 }
 
 // TestQuotaUnderLoad creates more objects at the same time than the quota allows. Exactly as many as it

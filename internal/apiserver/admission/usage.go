@@ -129,6 +129,10 @@ func serviceUsage(s *corev1.Service) corev1.ResourceList {
 
 func claimUsage(c *corev1.PersistentVolumeClaim) corev1.ResourceList {
 	size := c.Spec.Resources.Requests[corev1.ResourceStorage]
+	// A user can lower the request after a CSI driver has grown the disk, which frees nothing.
+	if allocated := c.Status.AllocatedResources.Storage(); allocated.Cmp(size) > 0 {
+		size = *allocated
+	}
 	used := corev1.ResourceList{corev1.ResourcePersistentVolumeClaims: number(1), corev1.ResourceRequestsStorage: size}
 	class := c.Annotations[corev1.BetaStorageClassAnnotation]
 	if class == "" && c.Spec.StorageClassName != nil {
