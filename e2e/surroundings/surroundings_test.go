@@ -170,8 +170,9 @@ func (h home) check(r row, cause string) {
 	h.onNodes(r.holds)
 	h.Sh(testbed.Client, h.prelude+r.routerHolds)
 	if r.resolver {
-		h.Prints("outside", "wherry run resolver --rm --attach --restart=Never --pod-running-timeout=5m --image="+harness.HelloImage+
+		h.Sh(testbed.Client, "wherry run resolver --attach --restart=Never --pod-running-timeout=5m --image="+harness.HelloImage+
 			` --overrides='{"spec": {"dnsPolicy": "Default"}}' -- fetch http://www.example.test`)
+		h.Prints("outside", "wherry logs resolver && wherry delete pod resolver") // an attach misses earlier output
 	}
 	for _, node := range harness.Nodes {
 		h.awaitOutput(node, "wherry doctor", `problem \((firewall|noded)\)`, false)
