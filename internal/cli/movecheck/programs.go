@@ -10,7 +10,7 @@ import (
 // program is something that Wherry replaces, or that cannot run on it as it is. Its lists are separated by spaces.
 type program struct {
 	name string
-	// images has the ends of its images' names, and groups those of its API groups.
+	// images and groups list the suffixes of the program's image names and API groups.
 	images, groups string
 	// controller has parts of the controller's name in its IngressClasses and GatewayClasses.
 	controller string

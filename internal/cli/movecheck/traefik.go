@@ -21,7 +21,7 @@ type traefik struct {
 	seen    map[*object]bool // a chain may contain itself
 }
 
-// guards returns the guards of the route itself, and those of its entry points.
+// guards returns the guards of the route and of its entry points.
 func (t *traefik) guards(r *route) (list []guard) {
 	names := splitList(r.Annotations[traefikRouter+"middlewares"])
 	options := splitList(r.Annotations[traefikRouter+"tls.options"])

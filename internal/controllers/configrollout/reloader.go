@@ -30,7 +30,7 @@ type selection struct {
 	annotations map[string]string
 }
 
-// selectionOf reads Wherry's annotation or, without it, Reloader's: those of the workload, or else those of its template.
+// selectionOf reads Wherry's annotation. Without it, Reloader's annotations count: first on the workload, then on its template.
 func selectionOf(workload api.Object, t *corev1.PodTemplateSpec) selection {
 	sel := selection{namespace: workload.GetNamespace(), pod: &t.Spec, all: podspec.Enabled(workload, podspec.RolloutOnConfig)}
 	if _, decided := workload.GetAnnotations()[podspec.RolloutOnConfig]; decided {

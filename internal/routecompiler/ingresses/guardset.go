@@ -217,8 +217,8 @@ func (s *guardSet) ofRoutes(l *gateways.Listener) []*guard {
 }
 
 // ofIngresses returns the guards for a host of the Ingresses on a stored Gateway: those of the listeners from which the host takes
-// names. An Ingress has the same routes on the ports 80 and 443, so the listeners of both count. Those of tenants do not,
-// or a tenant's authentication server would get the requests of other namespaces.
+// names. An Ingress has the same routes on the ports 80 and 443, so the listeners of both count. Tenants' listeners do not count,
+// because a tenant's authentication server would get the requests of other namespaces.
 func (s *guardSet) ofIngresses(g *gateways.Resolved, host string) (list []*guard) {
 	for _, socket := range g.Sockets {
 		for _, l := range socket.Listeners {
