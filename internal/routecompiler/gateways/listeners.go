@@ -28,6 +28,9 @@ const (
 	maxGuestPorts     = 16
 )
 
+// dnsPort is the port of the home zone, whose Service may share a Gateway's address.
+const dnsPort = 53
+
 // parent is a Gateway or a ListenerSet, as the owner of listeners.
 type parent struct {
 	kind      string
@@ -275,9 +278,16 @@ func (m *Model) listener(p *parent, spec *gatewayv1.Listener) *Listener {
 		Hostname: strings.ToLower(or(spec.Hostname, routing.AnyHost))}
 	tls := ptr.Deref(spec.TLS, gatewayv1.ListenerTLSConfig{})
 	mode := ptr.Deref(tls.Mode, gatewayv1.TLSModeTerminate)
+	// A port that something else uses on the same address would cost the whole Gateway that address.
+	guestAddsPort := p.object.Namespace != g.Namespace && g.socket(spec.Port) == nil
 	switch protocol := spec.Protocol; {
 	case spec.Port < 1 || spec.Port > 65535:
 		refuse(l, gatewayv1.ListenerReasonPortUnavailable, "the port is invalid", "correct it")
+	case guestAddsPort && spec.Port == dnsPort:
+		refuse(l, gatewayv1.ListenerReasonPortUnavailable, "the home zone may need the port", "have the port added to the Gateway")
+	case guestAddsPort && m.env.SharedAddresses:
+		refuse(l, gatewayv1.ListenerReasonPortUnavailable, "another namespace cannot add a port to a Gateway on the nodes' addresses",
+			"have the port added to the Gateway, or have the cluster's setting load-balancer-addresses set")
 	case protocol == gatewayv1.HTTPProtocolType:
 		l.Protocol = routing.ListenerHTTP
 	case protocol == gatewayv1.TCPProtocolType:

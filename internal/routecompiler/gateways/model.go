@@ -64,6 +64,8 @@ type Objects interface {
 type Environment struct {
 	// Enabled is the setting ingress.
 	Enabled bool
+	// SharedAddresses means that Gateways use the nodes' addresses, whose ports they share with Services and programs.
+	SharedAddresses bool
 	// Owners has the recorded namespace of each exact host name.
 	Owners map[string]string
 	// AddressedClasses has the IngressClasses that have an address of their own.

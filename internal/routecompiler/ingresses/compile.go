@@ -77,13 +77,15 @@ func (c *Compiler) Compile(objects Objects) Result {
 		c.services.Sweep()
 		c.guards.Sweep()
 	}()
-	in := inputs{objects: objects, settings: settings.Read(objects).Ingress, classes: ownOf(objects.Classes())}
+	set := settings.Read(objects)
+	in := inputs{objects: objects, settings: set.Ingress, classes: ownOf(objects.Classes())}
 	out := Result{Owners: &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: OwnersKey.Namespace, Name: OwnersKey.Name}}}
 	if record, ok := objects.Lookup(OwnersKey).(*corev1.ConfigMap); ok {
 		out.Owners.Data = record.Data
 	}
 	secrets := c.secrets(objects)
 	in.model = c.resolver.Resolve(objects, gateways.Environment{Enabled: in.settings.Enabled, Owners: out.Owners.Data,
+		SharedAddresses:  set.LoadBalancer != settings.LoadBalancerNone && set.LoadBalancerAddresses == "",
 		AddressedClasses: slices.DeleteFunc(slices.Clone(in.classes), func(c *networkingv1.IngressClass) bool { return !hasAddress(c) }),
 		KeyPairFault:     func(key api.Key) string { return secrets.keyPair(key.Namespace, key.Name, routing.AnyHost).fault }})
 	out.Statuses = in.model.Statuses

@@ -42,6 +42,7 @@ const (
 func newGatewayCluster(t testing.TB) *cluster {
 	c := newCluster(t)
 	c.custom = map[string][]*api.Dynamic{}
+	c.settings(withPool)
 	c.put("daemonsets.apps", &appsv1.DaemonSet{ObjectMeta: c.meta(routing.Namespace + "/" + routing.Name),
 		Status: appsv1.DaemonSetStatus{NumberReady: 1}})
 	c.certificate("net/tls", "*.example.com")
@@ -49,6 +50,8 @@ func newGatewayCluster(t testing.TB) *cluster {
 	c.apply(edge("{name: http, port: 80, protocol: HTTP, " + fromAll + "}"))
 	return c
 }
+
+const withPool = "{load-balancer-addresses: 192.0.2.1-192.0.2.99}"
 
 // edge returns the Gateway net/edge with some listeners, and further fields.
 func edge(listeners string, fields ...string) string {

@@ -1,6 +1,7 @@
 package ingresses
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -86,5 +87,25 @@ func TestARouteIsToldOfACertificateForOtherNames(t *testing.T) {
 	p := problems[0]
 	if p.Object.GetName() != "deep" || p.Outage || !strings.Contains(p.Message, "listener https is valid for a.b.example.com") {
 		t.Errorf("the problem is %+v", p)
+	}
+}
+
+func TestGuestAddsNoPortThatOthersMayUse(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.settings("{}")
+	const parent = "parentRef: {name: edge, namespace: net}, "
+	c.apply(edge("{name: http, port: 80, protocol: HTTP}", "allowedListeners: {namespaces: {from: All}}"),
+		"ListenerSet net/own: "+parent+"listeners: [{name: l, port: 81, protocol: HTTP}]",
+		"ListenerSet a/guest: "+parent+`listeners: [{name: ssh, port: 22, protocol: TCP},
+			{name: l, port: 80, protocol: HTTP, hostname: x}]`,
+		"HTTPRoute a/app: parentRefs: [{kind: ListenerSet, name: guest}], rules: [{"+toWeb+"}]")
+	c.expectGateways(expectation{hosts: "edge:80:x/x />a/web", problems: []string{"ListenerSet a/guest: PortUnavailable!"}})
+	if got := c.settle().Gateways[0].Ports; !slices.Equal(got, []int32{80, 81}) {
+		t.Errorf("on the nodes' addresses, the Gateway has the ports %v", got)
+	}
+	c.settings(withPool)
+	c.apply("ListenerSet a/dns: " + parent + "listeners: [{name: dns, port: 53, protocol: TCP}]")
+	if got := c.settle().Gateways[0].Ports; !slices.Equal(got, []int32{22, 80, 81}) {
+		t.Errorf("with a pool, the Gateway has the ports %v", got)
 	}
 }
