@@ -181,3 +181,43 @@ nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernet
 		c.phase(pvcs, "data", "Bound")
 	})
 }
+
+// TestLoweredRequestFreesOnlyWhatTheNodeLeft lowers a request while the node may already have grown the volume.
+func TestLoweredRequestFreesOnlyWhatTheNodeLeft(t *testing.T) {
+	for _, taken := range []string{"2Gi", "8Gi"} {
+		inFakeTime(t, func(t *testing.T, c *cluster) {
+			c.withRoom()
+			c.make(&corev1.ResourceQuota{}, `{metadata: {name: disk, namespace: default}, spec: {hard: {requests.storage: 8Gi}}}`)
+			name := "pvc-" + string(c.claim("data", "").UID)
+			c.user("db", "data")
+			c.phase(pvcs, "data", "Bound")
+			expect := func(volume, quota string) {
+				t.Helper()
+				pass(time.Minute)
+				size := must(get[*corev1.PersistentVolume](c, pvs, "", name)).Spec.Capacity.Storage()
+				used := must(get[*corev1.ResourceQuota](c, "resourcequotas", "default", "disk")).Status.Used[corev1.ResourceRequestsStorage]
+				if size.String() != volume || used.String() != quota {
+					t.Fatalf("the volume has %s and the quota counts %s, want %s and %s", size, &used, volume, quota)
+				}
+			}
+			for _, request := range []string{"8Gi", "2Gi"} {
+				change(c, pvcs, "default", "data", func(claim *corev1.PersistentVolumeClaim) {
+					claim.Spec.Resources.Requests[corev1.ResourceStorage] = qty(request)
+				})
+				expect(request, "8Gi")
+			}
+			report := func(size string) error {
+				return growingClaim{c}.reportStatus(func(claim *corev1.PersistentVolumeClaim) {
+					claim.Status.Capacity[corev1.ResourceStorage] = qty(size)
+				})
+			}
+			if report("9Gi") == nil {
+				t.Fatal("the node may report a size that was never allocated")
+			}
+			if err := report(taken); err != nil {
+				t.Fatal(err)
+			}
+			expect(taken, taken)
+		})
+	}
+}

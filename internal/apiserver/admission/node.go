@@ -206,7 +206,7 @@ func ownVolume(r *Request) error {
 	return nil
 }
 
-// ownClaim lets a node report that it has grown a claim's file system, at most to the size of the volume, that an
+// ownClaim lets a node report that it has grown a claim's file system, at most to a size that the volume was given, that an
 // expansion by a CSI driver has failed, and that a claim that grows by itself is nearly full.
 func ownClaim(r *Request) error {
 	c := r.Object.(*corev1.PersistentVolumeClaim)
@@ -220,7 +220,8 @@ func ownClaim(r *Request) error {
 	}
 	size := c.Status.Capacity.Storage()
 	growth := size.Cmp(*old.Status.Capacity.Storage())
-	outgrowsVolume := growth > 0 && size.Cmp(*v.Spec.Capacity.Storage()) > 0
+	wasAllocated := claims.Home(v) != "" && size.Cmp(*old.Status.AllocatedResources.Storage()) <= 0
+	outgrowsVolume := growth > 0 && size.Cmp(*v.Spec.Capacity.Storage()) > 0 && !wasAllocated
 	if growth < 0 || outgrowsVolume {
 		return errors.New("lower status.capacity, or raise it above the capacity of the volume")
 	}

@@ -129,7 +129,7 @@ func serviceUsage(s *corev1.Service) corev1.ResourceList {
 
 func claimUsage(c *corev1.PersistentVolumeClaim) corev1.ResourceList {
 	size := c.Spec.Resources.Requests[corev1.ResourceStorage]
-	// A user can lower the request after a CSI driver has grown the disk, which frees nothing.
+	// A user can lower the request after the volume has grown, which frees nothing.
 	if allocated := c.Status.AllocatedResources.Storage(); allocated.Cmp(size) > 0 {
 		size = *allocated
 	}

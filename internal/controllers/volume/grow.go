@@ -42,9 +42,18 @@ func (c *controller) grow(
 	}
 	if why, err := noRoomToGrow(s, v, claim, &size); err != nil {
 		return err
-	} else if why != "" {
+	} else if why != "" && grows {
 		c.events.Event(claim, corev1.EventTypeWarning, "VolumeResizeFailed", why+": "+growthRemedy(s, v, claim))
 		return nil
+	}
+	// Quotas count the allocated size. It is stored before the node may take the space, and falls only after the node has reported
+	// what it took. So a user gains nothing by lowering the request in between.
+	switch allocated := status.AllocatedResources.Storage(); {
+	case grows && allocated.Cmp(size) < 0:
+		status.AllocatedResources = corev1.ResourceList{corev1.ResourceStorage: size}
+		return nil
+	case !grows && allocated.Cmp(size) > 0:
+		status.AllocatedResources = corev1.ResourceList{corev1.ResourceStorage: size}
 	}
 	if v.Spec.Capacity.Storage().Cmp(size) != 0 {
 		next := v.DeepCopy()

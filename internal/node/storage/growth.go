@@ -173,16 +173,25 @@ func (g *grower) growVolume(ctx context.Context, next growth) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
 	defer cancel()
-	capacity := *resource.NewQuantity(size, resource.BinarySI)
-	if want := next.volume.Spec.Capacity.Storage(); size >= want.Value() {
-		capacity = *want
-	}
 	left := slices.DeleteFunc(slices.Clone(next.claim.Status.Conditions), endsWithGrowth)
 	return patchClaimStatus(ctx, g.link, next.claim, map[string]any{
-		"capacity":                  corev1.ResourceList{corev1.ResourceStorage: capacity},
+		"capacity":                  corev1.ResourceList{corev1.ResourceStorage: next.capacity(size)},
 		"conditions":                left,
 		"allocatedResourceStatuses": nil,
 	})
+}
+
+// capacity returns the claim's capacity for a volume of size bytes, without the driver's rounding. A built-in volume exceeds its
+// spec if the request was lowered after the node had taken the space.
+func (g growth) capacity(size int64) resource.Quantity {
+	limit := g.volume.Spec.Capacity.Storage()
+	if allocated := g.claim.Status.AllocatedResources.Storage(); claims.Home(g.volume) != "" && allocated.Cmp(*limit) > 0 {
+		limit = allocated
+	}
+	if size >= limit.Value() {
+		return *limit
+	}
+	return *resource.NewQuantity(size, resource.BinarySI)
 }
 
 // endsWithGrowth reports whether a claim's condition is obsolete once its volume has grown.
