@@ -76,6 +76,8 @@ var actions = []action{
 
 	{name: "backup-all", run: backUpAll, onCluster: true},
 	{name: "drain", run: drain, onCluster: true},
+	{name: "vpn", run: connectVPN, onCluster: true},
+	{name: "guard-route", run: guardRoute, onCluster: true},
 	{name: "switch-off", run: switchOff, onCluster: true, alone: true},
 	{name: "remove-node", run: removeNode, onCluster: true, alone: true, needs: "backup-all", ready: allHaveBackups},
 	{name: "restore-state", run: restoreState, onCluster: true, alone: true, needs: "backup-all", ready: allHaveBackups},

@@ -15,12 +15,13 @@ import (
 
 // The checks. docs/walk.md describes them.
 const (
-	checkData      = "data"
-	checkTruth     = "truth"
-	checkRemedies  = "remedies"
-	checkRefusals  = "refusals"
-	checkRest      = "rest"
-	checkBystander = "bystander"
+	checkData        = "data"
+	checkTruth       = "truth"
+	checkRemedies    = "remedies"
+	checkProtections = "protections"
+	checkRefusals    = "refusals"
+	checkRest        = "rest"
+	checkBystander   = "bystander"
 )
 
 // failure is a check that does not hold.
