@@ -21,6 +21,8 @@ const (
 	ingressResource = "ingresses.networking.k8s.io"
 	ingressClasses  = "ingressclasses.networking.k8s.io"
 	networkPolicies = "networkpolicies.networking.k8s.io"
+
+	istioGatewayResource = "gateways.networking.istio.io"
 )
 
 // object is an object of the input.
@@ -31,6 +33,8 @@ type object struct {
 	rules     *api.Kind
 	typed     api.Object
 	undecoded error
+	// unknownFields has an error for each field that typed lacks.
+	unknownFields []error
 	// pod is the object's pod or pod template, or nil.
 	pod *corev1.PodTemplateSpec
 }
@@ -86,7 +90,7 @@ func newObject(d *api.Dynamic, table *api.Kinds) *object {
 		return o
 	}
 	typed := o.rules.New()
-	_, o.undecoded = api.UnmarshalStrict([]byte(encode(d)), typed)
+	o.unknownFields, o.undecoded = api.UnmarshalStrict([]byte(encode(d)), typed)
 	if o.undecoded != nil {
 		return o
 	}
@@ -127,6 +131,14 @@ func resourceOf(group, kind string) string {
 // get returns an object, or nil.
 func (c *cluster) get(resource, namespace, name string) *object {
 	return c.byKey[api.Key{Resource: resource, Namespace: namespace, Name: name}]
+}
+
+// named returns the object that NAME or NAMESPACE/NAME means, or nil.
+func (c *cluster) named(resource, namespace, name string) *object {
+	if other, rest, ok := strings.Cut(name, "/"); ok {
+		return c.get(resource, other, rest)
+	}
+	return c.get(resource, namespace, name)
 }
 
 // follow returns the object that a reference with group, kind and name means, or nil. The reference may override the namespace.

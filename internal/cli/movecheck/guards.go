@@ -2,8 +2,10 @@ package movecheck
 
 import (
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/wherry-project/wherry/internal/settings"
 )
@@ -37,6 +39,14 @@ type guard struct {
 	forwards bool
 }
 
+// isComparable reports whether enough is known of the guard to accept a replacement.
+func (g guard) isComparable() bool {
+	if g.kind == allowList || g.kind == denyList {
+		return len(g.networks) > 0
+	}
+	return g.kind != unknown
+}
+
 // guardsIn recognizes protections by the words that most controllers use for them.
 func guardsIn(source, config string) (list []guard) {
 	config = strings.NewReplacer("-", "", "_", "", " ", "").Replace(config)
@@ -46,11 +56,11 @@ func guardsIn(source, config string) (list []guard) {
 	}{
 		{login, `basicauth digestauth forwardauth extauth externalauth keyauth hmacauth authbasic authrequest authurl authtype authsecret
 			authentication authelia authentik keycloak oidc openid oauth jwt apikey ldap`},
-		{allowList, "allowlist whitelist ipallow iprestriction sourcerange clientcidrs remoteip sourceip"},
+		{allowList, "allowlist whitelist ipallow iprestriction sourcerange clientcidrs remoteip sourceip @ipmatch"},
 		{denyList, "denylist denyip ipdeny blacklist blockcidrs"},
 		{certificate, "clientvalidation clientcert clientca verifyclient authtls mtls"},
 		{unknown, `rbac geoblock geoip denyall requestdeny return401 return403 return404 return444 accessbylua "authorization": "acl"
-			"accesscontrol"`},
+			"accesscontrol" "extproc": http.lua`},
 		{filter, `ratelimit limitrp limitreq limitconn inflight crowdsec bouncer fail2ban modsecurity coraza owasp waf
 			robots blockuseragents`},
 	} {
@@ -108,40 +118,47 @@ func within(inner, outer []netip.Prefix) bool {
 func settingGuards(source, key, value string) []guard {
 	name := key[strings.IndexByte(key, '/')+1:]
 	switch {
+	case mentions(name, "modsecurity"):
+		return append(guardsIn(source, value), guard{kind: filter, source: source})
 	case mentions(name, "snippet config-backend config-frontend"):
 		return snippetGuards(source, value)
-	case mentions(name, "limit"):
-		return guardsIn(source, strings.TrimSuffix(name, "list")) // the allow list of a limit has its exceptions
-	case mentions(name, "denylist deny-list blacklist block-cidrs"):
+	case mentions(name, "limit") && !mentions(name, "except"):
+		return []guard{{kind: filter, source: source}} // the allow list of a limit has its exceptions
+	case mentions(name, "denylist deny-list blacklist blocklist block-cidrs"):
 		return listGuards(denyList, source, value)
 	case mentions(name, "allowlist allow-list whitelist"):
 		return listGuards(allowList, source, value)
 	case name == "global-auth-url":
 		return []guard{{kind: login, source: source, server: value}}
 	}
-	return guardsIn(source, name)
+	return guardsOrUnknown(source, name)
 }
 
-// snippetGuards reads a piece of a proxy's own configuration.
-func snippetGuards(source, snippet string) []guard {
-	var allowed, denied, others []string
+// harmlessDirectives matches the first words of the statements in a snippet that refuse nobody.
+var harmlessDirectives = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`header|timeout|buffer|_log$|^(gzip|brotli|client_|log_|proxy_cache|proxy_cookie|sub_filter)|` +
+		`^(if|location|set|expires|charset|default_type|proxy_http_version|proxy_redirect)$`)
+})
+
+// stringsAndComments matches the parts of a snippet in which a semicolon ends no statement.
+var stringsAndComments = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)(^|\s)("[^"]*"|'[^']*'|#.*)`) })
+
+// snippetGuards reads a piece of a proxy's own configuration. A statement that is not known counts as a restriction.
+func snippetGuards(source, snippet string) (list []guard) {
+	var allowed, denied []string
+	snippet = stringsAndComments().ReplaceAllString(snippet, " ")
 	for statement := range strings.FieldsFuncSeq(snippet, func(r rune) bool { return strings.ContainsRune(";{}\n", r) }) {
 		switch words := strings.Fields(statement); {
-		case len(words) == 0, mentions(words[0], "# header"):
+		case len(words) == 0, harmlessDirectives().MatchString(words[0]):
 		case words[0] == "allow":
 			allowed = append(allowed, words[1:]...)
-		case words[0] == "deny":
+		case words[0] == "deny" && len(words) > 1 && words[1] != "all":
 			denied = append(denied, words[1:]...)
+		case words[0] == "deny" && len(allowed) > 0:
+			list = append(list, listGuards(allowList, source, allowed...)...)
+			allowed = nil
 		default:
-			others = append(others, statement)
-		}
-	}
-	list := guardsIn(source, strings.Join(others, ";"))
-	if i := slices.Index(denied, "all"); i >= 0 {
-		denied = denied[:i]
-		list = append(list, listGuards(allowList, source, allowed...)...)
-		if len(allowed) == 0 {
-			list = append(list, guard{kind: unknown, source: source})
+			list = append(list, guardsOrUnknown(source, statement)...)
 		}
 	}
 	return append(list, listGuards(denyList, source, denied...)...)

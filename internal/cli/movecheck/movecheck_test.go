@@ -2,7 +2,6 @@ package movecheck
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -197,11 +196,7 @@ func TestFindings(t *testing.T) {
 			"podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 10.1.0.0/16}}]}, {ports: [{port: "+openPort+"}]}]")
 	}
 	sysctl := workload("image: a", "securityContext: {sysctls: [{name: net.ipv4.ip_forward, value: '1'}]}")
-	for _, tt := range []struct {
-		name, manifests string
-		harm            Harm
-		want            string // empty for no finding
-	}{
+	expectFindings(t, []findingCase{
 		{"list for a login", annotate(envoy("SecurityPolicy", onRoute, "oidc: {}"), "APP", withList), Open, "a login"},
 		{"wider list", annotate(envoy("SecurityPolicy", onRoute, envoyList), "APP", nginx+"allowlist-source-range: 10.0.0.0/8"),
 			Open, "list"},
@@ -242,13 +237,5 @@ func TestFindings(t *testing.T) {
 		{"list for an unread middleware", ingress("a", "traefik", "/", traefikRouter+"middlewares: x@file, "+withList),
 			NotChecked, "x@file"},
 		{"unread controller", ingress("a", "nginx", "/", ""), NotChecked, "the controller nginx"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			got := lines(t, tt.harm, annotate(tt.manifests, "APP", ""))
-			found := slices.ContainsFunc(got, func(line string) bool { return strings.Contains(line, tt.want) })
-			if found != (tt.want != "") {
-				t.Errorf("%s: got %q, want %q", tt.harm, got, tt.want)
-			}
-		})
-	}
+	})
 }

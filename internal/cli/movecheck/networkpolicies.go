@@ -124,10 +124,18 @@ func (a *admission) addPluginPolicy(p *object, pod labels.Set) {
 		}
 		for _, rule := range at(spec, "ingress") {
 			onlyPorts := has(rule, "toPorts") && !mentions(encode(rule), `"from`)
-			everybody := onlyPorts || mentions(encode(at(rule, "fromEntities")), `"world "all"`)
+			everybody := onlyPorts || includesOutside(rule)
 			a.admit(everybody, networks(rule), texts(rule, "toPorts.ports.port"))
+		}
+		if includesOutside(at(spec, "ingressDeny")) {
+			a.denials = append(a.denials, guard{kind: private, source: p.String()})
 		}
 		denied := append(networks(at(spec, "ingressDeny")), texts(spec, "ingress.fromCIDRSet.except")...)
 		a.denials = append(a.denials, listGuards(denyList, p.String(), denied...)...)
 	}
+}
+
+// includesOutside reports whether rules of Cilium name the clients outside the cluster.
+func includesOutside(rules any) bool {
+	return slices.ContainsFunc(texts(rules, "fromEntities"), func(name string) bool { return isOneOf(name, "all world world-ipv4") })
 }

@@ -42,7 +42,7 @@ func checkObjects(c *cluster, r *report) error {
 		case o.undecoded != nil:
 			reportInvalid(o, o.undecoded, r)
 		case o.typed != nil:
-			checkAdmission(o, support.NewChecker(o.typed), r)
+			checkAdmission(o, r)
 			checkPod(c, o, r)
 		case o.group == gatewayv1.GroupName:
 			if hint := served.Hint(o.Kind, version); hint != "" {
@@ -99,7 +99,10 @@ func checkRendered(o *object, r *report) {
 		}
 		return
 	}
-	// Elsewhere, such text is usually for the application: a script, a dashboard or an alert.
+	if strings.Contains(encode(o.Dynamic), `"ENC[`) {
+		r.add(NotChecked, o, "has encrypted values; pass it decrypted, as by `sops -d`")
+	}
+	// Outside these parts, a variable is usually for the application: a script, a dashboard or an alert.
 	parts := []any{o.Name, o.Namespace, at(o.spec(), "template.spec.containers.image")}
 	isRouting := strings.HasSuffix(o.group, "networking.k8s.io") || programOf(o) != nil
 	if isRouting || isOneOf(o.Kind, "Service PersistentVolumeClaim") {
@@ -124,13 +127,16 @@ func reportInvalid(o *object, err error, r *report) {
 }
 
 // checkAdmission reports what the API would answer to the object's creation.
-func checkAdmission(o *object, fields *support.Checker, r *report) {
+func checkAdmission(o *object, r *report) {
+	for _, err := range o.unknownFields {
+		r.add(Ignored, o, "%.300s; correct or remove it", err)
+	}
 	obj := o.typed.DeepCopyObject().(api.Object)
 	obj.SetUID("0") // a Job's selector needs it
 	if o.rules.OnCreate != nil {
 		o.rules.OnCreate(obj)
 	}
-	for _, f := range fields.Check(obj) {
+	for _, f := range support.NewChecker(o.typed).Check(obj) {
 		harm := Ignored
 		if f.PreventsStart() {
 			harm = CannotRun

@@ -20,29 +20,50 @@ type policy struct {
 }
 
 // findPolicies returns the policies for which the compiler closes routes, and those of other kinds that look like them.
-func findPolicies(c *cluster) (list []policy) {
+func findPolicies(c *cluster, r *report) (list []policy) {
 	for _, o := range c.objects {
-		var parsed *protections.Policy
-		known := slices.IndexFunc(protections.Kinds, func(k protections.Kind) bool { return k.Resource == o.resource })
-		extendsIstio := strings.HasSuffix(o.group, "istio.io") && isOneOf(o.Kind, "EnvoyFilter WasmPlugin TrafficExtension")
-		namesGatewayAPI := slices.Contains(texts(o.spec(), "targetRef.group", "targetRefs.group"), gatewayv1.GroupName)
-		switch {
-		case known >= 0:
-			parsed = protections.Kinds[known].Parse(o.Namespace, o.Name, o.Content)
-		case !extendsIstio && !namesGatewayAPI:
-		case len(guardsIn("", policyRules(o))) > 0, mentions(o.Kind, "auth access security plugin"), mentions(policyRules(o), "lua"):
-			for _, selector := range at(o.spec(), "workloadSelector.labels") {
-				o.spec()["selector"] = map[string]any{"matchLabels": selector}
-			}
-			parsed = protections.Other(o.Kind, extendsIstio).Parse(o.Namespace, o.Name, o.Content)
-		}
-		if parsed != nil {
+		if parsed := parsePolicy(o, r); parsed != nil {
 			p := policy{o, protections.Set{}}
 			p.targets.Add(parsed)
 			list = append(list, p)
 		}
 	}
 	return list
+}
+
+// parsePolicy returns nil unless an object protects others.
+func parsePolicy(o *object, r *report) *protections.Policy {
+	known := slices.IndexFunc(protections.Kinds, func(k protections.Kind) bool { return k.Resource == o.resource })
+	extendsIstio := strings.HasSuffix(o.group, "istio.io") && isOneOf(o.Kind, "EnvoyFilter WasmPlugin TrafficExtension")
+	targetKinds := strings.Join(texts(o.spec(), "targetRef.kind", "targetRefs.kind", "targetSelectors.kind"), " ")
+	if known < 0 && !extendsIstio && !mentions(targetKinds, "gateway route listenerset") {
+		return nil
+	}
+	switch rules := policyRules(o); {
+	case mentions(rules, `.lua "lua`), abortsRequests(o): // these may refuse anybody, in a policy of any kind
+	case known >= 0:
+		return protections.Kinds[known].Parse(o.Namespace, o.Name, o.Content)
+	case len(guardsIn("", rules)) == 0 && !mentions(o.Kind, "auth access security plugin"):
+		r.add(NotChecked, o, "would have no effect on its routes; see yourself whether it refuses requests")
+		return nil
+	}
+	for _, selector := range at(o.spec(), "workloadSelector.labels") {
+		o.spec()["selector"] = map[string]any{"matchLabels": selector}
+	}
+	return protections.Other(o.Kind, strings.HasSuffix(o.group, "istio.io")).Parse(o.Namespace, o.Name, o.Content)
+}
+
+func abortsRequests(o *object) bool { return has(o.spec(), "faultInjection.abort") }
+
+// checkTargets reports the targets that the input lacks. They may be there without a namespace, as in the output of `helm template`.
+func (p policy) checkTargets(c *cluster, r *report) {
+	for _, ref := range at(p.spec(), "targetRefs") {
+		kind := text(ref, "kind")
+		name := cmp.Or(text(ref, "namespace"), p.Namespace) + "/" + text(ref, "name")
+		if !isOneOf(kind, "Service GatewayClass") && c.named(resourceOf(gatewayv1.GroupName, kind), "", name) == nil {
+			r.add(NotChecked, kind+" "+name, "is a target of %s but was not read; add it to the input, with its namespace", p)
+		}
+	}
 }
 
 // policyRules returns a policy's spec without the names of its targets and of other sites.
@@ -76,6 +97,9 @@ func (p policy) covers(r *route, proxies []metav1.ObjectMeta) bool {
 // guards returns what the policy demands of the requests for a route.
 func (p policy) guards(r *route) []guard {
 	source := p.String()
+	if abortsRequests(p.object) {
+		return append(guardsIn(source, policyRules(p.object)), guard{kind: unknown, source: source})
+	}
 	switch p.resource {
 	case "securitypolicies.gateway.envoyproxy.io":
 		return securityGuards(p.object)
@@ -121,11 +145,9 @@ func securityGuards(o *object) (list []guard) {
 		action := text(rule, "action")
 		byAction[action] = append(byAction[action], texts(rule, "principal.clientCIDRs", "principal.sourceCIDRs")...)
 	}
-	byAddress := listGuards(denyList, source, byAction["Deny"]...)
-	deniesOthers := len(byAddress) > 0 && slices.ContainsFunc(byAddress[0].networks, isEverybody)
-	if deniesOthers {
-		byAddress = nil
-	}
+	denied := slices.DeleteFunc(slices.Clone(byAction["Deny"]), func(network string) bool { return strings.HasSuffix(network, "/0") })
+	deniesOthers := len(denied) < len(byAction["Deny"])
+	byAddress := listGuards(denyList, source, denied...)
 	if deniesOthers || text(spec, "authorization.defaultAction") != "Allow" {
 		byAddress = append(byAddress, listGuards(allowList, source, byAction["Allow"]...)...)
 	}
@@ -163,8 +185,11 @@ func istioGuards(o *object, r *route) []guard {
 	if mentions(encode(rules), "requestprincipals request.auth") {
 		list = append(list, guard{kind: login, source: source})
 	}
-	if len(list) == 0 {
-		return []guard{{kind: unknown, source: source}}
+	// Each rule of a DENY refuses on its own, so a list in one rule does not explain another.
+	isOther := func(rule any) bool { return !mentions(encode(rule), "ipblocks requestprincipals request.auth") }
+	deniesMore := text(o.spec(), "action") == "DENY" && slices.ContainsFunc(rules, isOther)
+	if len(list) == 0 || deniesMore {
+		list = append(list, guard{kind: unknown, source: source})
 	}
 	return list
 }

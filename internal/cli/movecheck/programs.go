@@ -95,7 +95,8 @@ func endsWithOneOf(name, ends, separator string) bool {
 }
 
 // staysInstalled reports whether the name of a class or its controller is that of a tunnel or an access proxy. The ingress is no
-// replacement for those.
+// replacement for those. A name such as nginx-tailscale means an ordinary controller behind the tunnel.
 func staysInstalled(name string) bool {
-	return mentions(name, "tailscale cloudflare ngrok pomerium netbird twingate pangolin")
+	isOrdinary := slices.ContainsFunc(programs, func(p program) bool { return mentions(name, p.controller) })
+	return !isOrdinary && mentions(name, "tailscale cloudflare ngrok pomerium netbird twingate pangolin")
 }

@@ -5,18 +5,12 @@ import (
 	"slices"
 	"strings"
 
-	networkingv1 "k8s.io/api/networking/v1"
-
-	"github.com/wherry-project/wherry/internal/api/support"
 	"github.com/wherry-project/wherry/internal/base/safeyaml"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/protections"
 	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 	"github.com/wherry-project/wherry/internal/routing"
 )
-
-// isPublic reports whether a class or an entry point has a usual name for facing the Internet.
-func isPublic(name string) bool { return mentions(name, "extern -ext public outside internet") }
 
 // survey finds the protections that routes have before the move.
 type survey struct {
@@ -37,7 +31,7 @@ func checkProtections(c *cluster, routes []*route, r *report) {
 		cluster:    c,
 		report:     r,
 		routes:     routes,
-		policies:   findPolicies(c),
+		policies:   findPolicies(c, r),
 		proxies:    findProxies(c, r),
 		extensions: c.filter(func(o *object) bool { return o.pod == nil && programOf(o) != nil }),
 		used:       map[string]bool{},
@@ -47,6 +41,7 @@ func checkProtections(c *cluster, routes []*route, r *report) {
 			s.used[g.source] = true
 			s.checkGuard(rt, g)
 		}
+		s.checkController(rt)
 		s.checkTunnel(rt)
 		s.checkPaths(rt)
 	}
@@ -61,20 +56,18 @@ func checkProtections(c *cluster, routes []*route, r *report) {
 }
 
 func (s *survey) checkGuard(r *route, g guard) {
-	successors := []*route{r}
-	if r.isForeign() {
-		successors = slices.DeleteFunc(slices.Clone(s.routes), func(other *route) bool {
-			return other.isForeign() || other.Namespace != r.Namespace || !other.sharesHost(r)
-		})
-	}
 	switch {
 	case g.kind == filter:
-		s.report.add(Ignored, g.source, "is %s, which Wherry does not have; do without it, or put a proxy with it in front", filter)
-	case len(successors) == 0, slices.ContainsFunc(successors, func(next *route) bool { return !next.replaces(g) }):
+		s.reportFilter(g)
+	case !s.isReplaced(r, g):
 		s.report.add(Open, r, "has %s by %s; first %s", g.kind, g.source, r.remedy(g))
-	case g.kind == unknown && !r.hasLogin():
-		s.report.add(NotChecked, r, "has %s by %s; see whether that is a login, and if so, replace it too", g.kind, g.source)
+	case !g.isComparable():
+		s.report.add(NotChecked, r, "has %s by %s; see yourself whether the replacement refuses the same requests", g.kind, g.source)
 	}
+}
+
+func (s *survey) reportFilter(g guard) {
+	s.report.add(Ignored, g.source, "is %s, which Wherry does not have; do without it, or put a proxy with it in front", filter)
 }
 
 // hasMoved reports whether the route's class is already Wherry's, so that any controller in the input may be its former one.
@@ -86,8 +79,8 @@ func (s *survey) guards(r *route) []guard {
 	proxies := proxiesOf(s.proxies, r)
 	services, pods := front(s.cluster, r, proxies)
 	t := &traefik{objects: s.extensions, proxies: proxies, seen: map[*object]bool{}}
-	list := slices.Concat(t.guards(r), s.annotationGuards(r), s.extensionGuards(r), s.parameterGuards(r), s.proxyGuards(r, proxies),
-		entryPointGuards(r, s.routes))
+	list := slices.Concat(t.guards(r), s.annotationGuards(r), s.extensionGuards(r), s.parameterGuards(r), proxyGuards(r, proxies),
+		t.entryPointGuards(r, s.routes))
 	for _, p := range s.policies {
 		if p.covers(r, pods) {
 			list = append(list, p.guards(r)...)
@@ -111,7 +104,7 @@ func (s *survey) guards(r *route) []guard {
 func (s *survey) annotationGuards(r *route) (list []guard) {
 	for _, o := range append([]*object{r.object, r.gateway}, r.backends...) {
 		if o != nil {
-			list = append(list, unappliedAnnotations(o, "/")...)
+			list = append(list, unappliedAnnotations(o, anyKey)...)
 		}
 	}
 	if r.resource == ingressResource { // Cilium can give each Ingress a Service, which gets its annotations
@@ -122,41 +115,43 @@ func (s *survey) annotationGuards(r *route) (list []guard) {
 	}
 	for _, other := range s.routes {
 		if other.resource == ingressResource && other.className == r.className && other.sharesHost(r) {
-			list = append(list, unappliedAnnotations(other.object, "server-snippet auth-tls-")...) // nginx applies these to the host
+			forHost := "server-snippet auth-tls-" // nginx applies these to the host
+			if other.Annotations["nginx.org/mergeable-ingress-type"] == "master" {
+				forHost = anyKey
+			}
+			list = append(list, unappliedAnnotations(other.object, forHost)...)
 		}
 	}
 	return list
 }
 
-// unappliedAnnotations reads the annotations whose keys have one of some words.
+// anyKey has words of which each key of a controller's annotation has one.
+const anyKey = "/ ."
+
+// unappliedAnnotations reads the annotations whose keys have one of some words. The compiler decides which might protect.
 func unappliedAnnotations(o *object, words string) (list []guard) {
 	for key, value := range o.Annotations {
 		isResolved := strings.HasPrefix(key, "traefik.ingress.") && mentions(key, ".middlewares .tls.options")
-		if isResolved || !mentions(key, words) || !ingresses.IsUnappliedProtection(key, value) {
-			continue
+		admitsAll := mentions(key, "/proxy-ssl- passthrough allow-http /auth-cache- /auth-keepalive /auth-always- enable-global-auth")
+		if !isResolved && !admitsAll && mentions(key, words) && ingresses.IsUnappliedProtection(key, value) {
+			list = append(list, settingGuards("the annotation "+key+" of "+o.String(), key, value)...)
 		}
-		source := "the annotation " + key + " of " + o.String()
-		found := settingGuards(source, key, value)
-		if len(found) == 0 && mentions(key, "plugin polic middleware filter scheme private /auth") && !strings.HasPrefix(key, nginx) {
-			found = []guard{{kind: unknown, source: source}}
-		}
-		list = append(list, found...)
 	}
 	return list
 }
 
-func extensionRefs(r *route) []any {
-	return append(at(r.spec(), "rules.filters.extensionRef"), at(r.spec(), "rules.backendRefs.filters.extensionRef")...)
+func (o *object) extensionRefs() []any {
+	return append(at(o.spec(), "rules.filters.extensionRef"), at(o.spec(), "rules.backendRefs.filters.extensionRef")...)
 }
 
 // extensionGuards reads the filters and objects of controllers other than Traefik.
 func (s *survey) extensionGuards(r *route) (list []guard) {
-	for _, ref := range extensionRefs(r) {
+	for _, ref := range r.extensionRefs() {
 		switch o := s.follow(ref, r.Namespace); {
 		case text(ref, "kind") == "Middleware":
 		case o == nil:
 			list = append(list, guard{kind: unknown, source: text(ref, "kind") + " " + text(ref, "name") + ", which was not read"})
-		case o.Kind == "HTTPRouteFilter" && !isOneOf(text(o.spec(), "directResponse.statusCode"), "401 403 404"):
+		case o.Kind == "HTTPRouteFilter" && text(o.spec(), "directResponse.statusCode") < "400": // a code has three digits
 		default:
 			list = append(list, guardsOrUnknown(o.String(), o.Kind+encode(o.Content))...)
 		}
@@ -204,7 +199,7 @@ func (c *cluster) parameters(rt *route, r *report) (list []*object) {
 func (s *survey) parameterGuards(r *route) (list []guard) {
 	for _, o := range s.parameters(r, s.report) {
 		source := o.String()
-		service := serviceTemplate(o)
+		service := serviceTemplate(o, s.report)
 		mode := map[string]string{ciliumRangesPolicy: text(service, "loadBalancerSourceRangesPolicy")}
 		switch {
 		case has(service, "loadBalancerSourceRanges"):
@@ -226,34 +221,46 @@ func (s *survey) parameterGuards(r *route) (list []guard) {
 }
 
 // serviceTemplate returns what parameters say about the spec of a Gateway's Service.
-func serviceTemplate(o *object) (list []any) {
+func serviceTemplate(o *object, r *report) (list []any) {
 	for _, path := range []string{"*.kubernetes.envoyService", "*.kubernetes.envoyService.patch.value.spec", "*.service", "service"} {
 		list = append(list, at(o.spec(), path)...)
 	}
 	var overlay any
-	if safeyaml.UnmarshalStrict([]byte(text(o.Content, "data.service")), &overlay) == nil { // Istio's ConfigMap
-		list = append(list, at(overlay, "spec")...)
+	if safeyaml.UnmarshalStrict([]byte(text(o.Content, "data.service")), &overlay) != nil { // Istio's ConfigMap
+		r.add(NotChecked, o, "its entry service is not plain YAML, and may limit the clients; correct or render it")
 	}
-	return list
+	return append(list, at(overlay, "spec")...)
 }
 
-// proxyGuards reads the defaults in the ConfigMaps of nginx and HAProxy, and reports a controller whose configuration is unknown.
-func (s *survey) proxyGuards(r *route, proxies []*proxy) (list []guard) {
+// checkController reports what the input lacks of the configuration of a route's controller.
+func (s *survey) checkController(r *route) {
 	isConfiguredByObjects := mentions(r.controller, "envoy cilium istio kgateway")
+	isRead := slices.ContainsFunc(s.proxies, func(p *proxy) bool { return p.claims(r) || p.servesByDefault(r) })
 	switch {
 	case r.hasMoved():
+	case r.gateway != nil && r.gateway.Content == nil: // parent has reported the Gateway itself
 	case r.gateway != nil && r.class == nil && r.className != "istio":
 		s.report.add(NotChecked, "the class of "+r.gateway.String(), notInInput)
-	case len(proxies) == 0 && !isConfiguredByObjects:
+	case !isRead && !isConfiguredByObjects:
 		s.report.add(NotChecked, "the controller "+cmp.Or(r.controller, "of the default class"), "its own configuration was not read, "+
-			"and may protect all its routes; add its workload, Service and ConfigMaps to the input, or look at them yourself")
+			"and may protect all its routes; add its class, workload, Service and ConfigMaps to the input, or look at them yourself")
 	}
+	for _, name := range texts(r.spec(), "gateways") {
+		if name != "mesh" && s.named(istioGatewayResource, r.Namespace, name) == nil {
+			s.report.add(NotChecked, "Istio's Gateway "+name, notInInput)
+		}
+	}
+}
+
+// proxyGuards reads the defaults in the ConfigMaps of nginx and HAProxy.
+func proxyGuards(r *route, proxies []*proxy) (list []guard) {
 	for _, p := range proxies {
 		for key, value := range p.options {
 			isDefault := mentions(key, "snippet source-range config-frontend config-backend") || isOneOf(key, `global-auth-url block-cidrs
 				block-user-agents enable-modsecurity allow-list deny-list whitelist blacklist auth-type auth-url
-				auth-secret client-ca oauth`)
-			if isDefault && value != "" && value != "false" && !r.overrides(key) {
+				auth-secret client-ca oauth plugins`)
+			isSwitch := isOneOf(key, "allow-snippet-annotations enable-snippets snippets snippets-filters disable-config-snippets")
+			if isDefault && !isSwitch && value != "" && value != "false" && !r.overrides(key) {
 				list = append(list, settingGuards("the option "+key+" of "+p.String(), key, value)...)
 			}
 		}
@@ -276,11 +283,12 @@ func (r *route) overrides(option string) bool {
 func (s *survey) checkUnused() {
 	for _, p := range s.policies {
 		if s.used[p.String()] {
+			p.checkTargets(s.cluster, s.report)
 			continue
 		}
 		for _, g := range p.guards(&route{}) {
 			if g.kind == filter {
-				s.checkGuard(&route{object: p.object}, g)
+				s.reportFilter(g)
 			} else {
 				s.report.add(Open, p, "is %s for routes or pods that were not found; add those to the input or, if it is for "+
 					"traffic between pods, first write a NetworkPolicy", g.kind)
@@ -292,61 +300,6 @@ func (s *survey) checkUnused() {
 		isPolicy := slices.ContainsFunc(s.policies, func(p policy) bool { return p.object == o })
 		if mayProtect && !isPolicy && !s.used[o.String()] && !has(o.spec(), "chain", "headers") {
 			s.report.add(NotChecked, o, "may protect routes that were not found; add those to the input, or look at it yourself")
-		}
-	}
-}
-
-// checkClasses reports the Ingresses that another class's address would reach.
-func (s *survey) checkClasses() {
-	byEntrance := map[string][]string{}
-	list := slices.DeleteFunc(slices.Clone(s.routes), func(r *route) bool { return r.resource != ingressResource })
-	for _, r := range list {
-		if key := r.entrance(); r.className != "" && !slices.Contains(byEntrance[key], r.className) {
-			byEntrance[key] = append(byEntrance[key], r.className)
-		}
-	}
-	for _, r := range list {
-		others := slices.DeleteFunc(slices.Clone(byEntrance[r.entrance()]), func(name string) bool { return name == r.className })
-		switch {
-		case len(others) == 0, isPublic(r.className), r.replaces(guard{kind: private}):
-		case r.className != "":
-			s.report.add(Open, r, "its class %s would share an address with the class %s; first annotate the IngressClass %[1]s with "+
-				"%[3]s: ADDRESS", r.className, slices.Min(others), support.AddressAnnotation)
-		case slices.ContainsFunc(others, isPublic):
-			s.report.add(Open, r, "has no class, and would share an address with a public class; first set spec.ingressClassName")
-		}
-	}
-}
-
-// checkTunnel reports the lists of addresses that would see a tunnel instead of its clients.
-func (s *survey) checkTunnel(r *route) {
-	if len(s.settings.Ingress.TrustedProxies.Prefixes()) > 0 || len(r.annotated(allowNames+" denylist-source-range")) == 0 {
-		return
-	}
-	detects := func(o *object) bool { return r.gateway != nil && has(o.spec(), "clientIPDetection") }
-	if slices.ContainsFunc(s.extensions, detects) || slices.ContainsFunc(proxiesOf(s.proxies, r), (*proxy).trustsHeaders) {
-		s.report.add(Open, r, "its list of addresses would see the tunnel or proxy in front, and not the client; first put that proxy "+
-			"into the setting ingress-trusted-proxies")
-	}
-}
-
-// checkPaths reports the protected paths that would match less than before, and so leave requests to an unprotected Ingress.
-func (s *survey) checkPaths(r *route) {
-	ing, ok := r.typed.(*networkingv1.Ingress)
-	if !ok || !r.isProtected() || ing.Annotations[nginx+"use-regex"] == "true" {
-		return
-	}
-	i := slices.IndexFunc(s.routes, func(other *route) bool {
-		sameBackend := slices.ContainsFunc(other.backends, func(svc *object) bool { return slices.Contains(r.backends, svc) })
-		return sameBackend && other.className == r.className && other.sharesHost(r) && !other.isProtected()
-	})
-	for _, p := range at(r.spec(), "rules.http.paths") {
-		path := cmp.Or(text(p, "path"), "/")
-		kind := text(p, "pathType")
-		byCharacters := kind == "ImplementationSpecific" || kind == "Prefix" && mentions(r.controller, "traefik")
-		if i >= 0 && byCharacters && !strings.HasSuffix(path, "/") {
-			s.report.add(Open, r, "its path %s would not match %[1]s.php, which %s serves unprotected; first give it the pathType "+
-				`ImplementationSpecific and the annotation %suse-regex: "true"`, path, s.routes[i].object, nginx)
 		}
 	}
 }

@@ -33,8 +33,16 @@ func findProxies(c *cluster, r *report) (list []*proxy) {
 		p.services = c.filter(func(svc *object) bool { return leadsTo(svc, o) })
 		p.readFlags(program.container(o))
 		p.readConfigMap(c, r)
-		if program.name == "Traefik" {
+		switch program.name {
+		case "Traefik":
 			p.readTraefikFiles(c, r)
+		case "ingress-nginx":
+			p.checkMounts(r)
+		case "Kong", "APISIX", "Contour":
+			r.add(NotChecked, p, "its configuration is not read, and may protect all its routes; look at it yourself")
+		}
+		if len(p.services) == 0 && !p.isOnLAN() {
+			r.add(NotChecked, "the Service of "+p.String(), "was not read, and may limit the clients; add it to the input")
 		}
 		list = append(list, p)
 	}
@@ -46,7 +54,7 @@ func (p *proxy) readFlags(container *corev1.Container) {
 		p.readVariable(v.Name, cmp.Or(v.Value, "$"+v.Name))
 	}
 	var key string
-	for _, word := range slices.Concat(container.Command, container.Args) {
+	for word := range strings.FieldsSeq(strings.Join(slices.Concat(container.Command, container.Args), " ")) { // also a shell's line
 		value := word
 		if strings.HasPrefix(word, "-") {
 			key, value, _ = strings.Cut(strings.TrimLeft(word, "-"), "=")
@@ -75,11 +83,20 @@ func (p *proxy) set(key string, tree any) {
 	}
 }
 
-// configMap returns the data of a ConfigMap of the proxy's configuration.
-func configMap(c *cluster, namespace, name string, r *report) map[string]any {
-	o := c.get("configmaps", namespace, name)
+// checkMounts reports the files that replace parts of ingress-nginx.
+func (p *proxy) checkMounts(r *report) {
+	for _, m := range p.program.container(p.object).VolumeMounts {
+		if mentions(m.MountPath, "/etc/nginx/template /etc/nginx/lua") {
+			r.add(NotChecked, p, "its files in %s may protect all its routes; look at them yourself", m.MountPath)
+		}
+	}
+}
+
+// configMap returns the data of a ConfigMap of the proxy's configuration. The name may have a namespace.
+func (p *proxy) configMap(c *cluster, name string, r *report) map[string]any {
+	o := c.named("configmaps", p.Namespace, name)
 	if o == nil {
-		r.add(NotChecked, "ConfigMap "+namespace+"/"+name, notInInput)
+		r.add(NotChecked, "ConfigMap "+name+" of "+p.String(), notInInput)
 		return nil
 	}
 	data, _ := o.Content["data"].(map[string]any)
@@ -87,8 +104,8 @@ func configMap(c *cluster, namespace, name string, r *report) map[string]any {
 }
 
 func (p *proxy) readConfigMap(c *cluster, r *report) {
-	if namespace, name, ok := strings.Cut(cmp.Or(p.options["configmap"], p.options["nginx-configmaps"]), "/"); ok {
-		p.set("", configMap(c, namespace, name, r))
+	if name := cmp.Or(p.options["configmap"], p.options["nginx-configmaps"]); name != "" {
+		p.set("", p.configMap(c, name, r))
 	}
 }
 
@@ -97,7 +114,7 @@ func (p *proxy) readTraefikFiles(c *cluster, r *report) {
 	const byHand = "look there for the middlewares of entry points and routers, and annotate their routes"
 	for _, from := range p.program.container(p.object).EnvFrom {
 		if from.ConfigMapRef != nil {
-			for name, value := range configMap(c, p.Namespace, from.ConfigMapRef.Name, r) {
+			for name, value := range p.configMap(c, from.ConfigMapRef.Name, r) {
 				p.readVariable(from.Prefix+name, fmt.Sprint(value))
 			}
 		}
@@ -106,7 +123,7 @@ func (p *proxy) readTraefikFiles(c *cluster, r *report) {
 		if v.ConfigMap == nil {
 			continue
 		}
-		for name, content := range configMap(c, p.Namespace, v.ConfigMap.Name, r) {
+		for name, content := range p.configMap(c, v.ConfigMap.Name, r) {
 			var tree map[string]any
 			if safeyaml.UnmarshalStrict(fmt.Append(nil, content), &tree) == nil {
 				p.set("", tree)
@@ -125,29 +142,50 @@ func (p *proxy) keys(prefix string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.options)), func(key string) bool { return !strings.HasPrefix(key, prefix) })
 }
 
-// trustsHeaders reports whether the proxy learns the client's address from another proxy.
-func (p *proxy) trustsHeaders() bool {
+// isBehindProxy reports whether the proxy learns the client's address from another proxy.
+func (p *proxy) isBehindProxy() bool {
 	return slices.ContainsFunc(p.keys(""), func(key string) bool {
-		return mentions(key, "forwardedheaders. use-forwarded-headers enable-real-ip set-real-ip-from") && p.options[key] != "false"
+		const words = "forwardedheaders. proxyprotocol. use-forwarded-headers use-proxy-protocol enable-real-ip set-real-ip-from"
+		return mentions(key, words) && p.options[key] != "false"
 	})
+}
+
+// classFor returns the class to which the proxy is limited for a route's kind, or "".
+func (p *proxy) classFor(r *route) string {
+	switch {
+	case r.gateway != nil:
+		return ""
+	case r.isForeign():
+		return p.options["providers.kubernetescrd.ingressclass"]
+	}
+	return cmp.Or(p.options["providers.kubernetesingress.ingressclass"], p.options["ingress-class"])
+}
+
+// claims reports whether the proxy's flags or labels name a route's class.
+func (p *proxy) claims(r *route) bool {
+	const instance = "app.kubernetes.io/instance"
+	sameRelease := r.class != nil && p.Labels[instance] != "" && p.Labels[instance] == r.class.Labels[instance]
+	namesClass := r.className != "" && p.classFor(r) == r.className
+	namesController := r.controller != "" && p.options["controller-class"] == r.controller
+	return sameRelease || namesClass || namesController
+}
+
+// servesByDefault reports whether the proxy would take a route that it does not claim.
+func (p *proxy) servesByDefault(r *route) bool {
+	if r.controller == "" {
+		return true
+	}
+	return mentions(r.controller, p.program.controller) && p.classFor(r) == ""
 }
 
 // proxiesOf returns the proxies that serve a route. If the input does not say which do, it returns all that might.
 func proxiesOf(all []*proxy, r *route) []*proxy {
-	const instance = "app.kubernetes.io/instance"
 	var possible, certain []*proxy
 	for _, p := range all {
 		isOtherProgram := (r.class != nil || r.isForeign()) && !mentions(r.controller, p.program.controller)
-		ownClass := cmp.Or(p.options["providers.kubernetesingress.ingressclass"], p.options["ingress-class"])
-		if r.isForeign() {
-			ownClass = p.options["providers.kubernetescrd.ingressclass"]
-		}
-		sameRelease := r.class != nil && p.Labels[instance] != "" && p.Labels[instance] == r.class.Labels[instance]
-		namesClass := r.className != "" && r.gateway == nil && ownClass == r.className
-		namesController := r.controller != "" && p.options["controller-class"] == r.controller
 		switch {
 		case r.gateway != nil && p.program.name == "ingress-nginx":
-		case sameRelease, namesClass, namesController:
+		case p.claims(r):
 			certain = append(certain, p)
 		case !isOtherProgram, r.hasMoved():
 			possible = append(possible, p)
@@ -211,7 +249,7 @@ func isFrontOf(svc *object, r *route) bool {
 // istioGateways returns the Gateways of a VirtualService.
 func istioGateways(c *cluster, r *route) []*object {
 	names := texts(r.spec(), "gateways")
-	return slices.DeleteFunc(slices.Clone(c.byResource["gateways.networking.istio.io"]), func(g *object) bool {
+	return slices.DeleteFunc(slices.Clone(c.byResource[istioGatewayResource]), func(g *object) bool {
 		return !slices.Contains(names, g.Name) && !slices.Contains(names, g.Namespace+"/"+g.Name)
 	})
 }

@@ -18,6 +18,7 @@ import (
 const (
 	nginx      = "nginx.ingress.kubernetes.io/"
 	allowNames = "allowlist-source-range whitelist-source-range"
+	denyName   = "denylist-source-range"
 )
 
 // annotated returns the values of some annotations on a route, its listener, its Gateway or its IngressClass. They need not be
@@ -55,12 +56,14 @@ func fixedAddresses(o *object) []string {
 	return splitList(strings.Join(list, ","))
 }
 
-// entrance identifies the address at which an Ingress would be served. It is empty for the common address.
-func (r *route) entrance() string {
-	if r.class == nil {
-		return ""
+// entrance returns the Gateway or the addresses at which the Ingresses of a class would be served, or "" for the common address.
+// The class may be nil.
+func (c *cluster) entrance(class *object) string {
+	common := c.settings.Ingress.Gateway
+	if class == nil {
+		return common
 	}
-	return cmp.Or(r.class.Annotations[routing.GatewayAnnotation], strings.Join(fixedAddresses(r.class), ","))
+	return cmp.Or(class.Annotations[routing.GatewayAnnotation], strings.Join(fixedAddresses(class), ","), common)
 }
 
 // allowLists returns the lists in all of which a client would have to be.
@@ -109,10 +112,22 @@ func (r *route) replaces(g guard) bool {
 		isNoWider := func(list string) bool { return g.networks == nil || within(parseNetworks(list), g.networks) }
 		return slices.ContainsFunc(r.allowLists(), isNoWider)
 	case denyList:
-		lists := r.annotated("denylist-source-range")
+		lists := r.annotated(denyName)
 		return len(lists) > 0 && within(g.networks, parseNetworks(strings.Join(lists, ",")))
 	}
 	return r.isProtected()
+}
+
+// admitsMoreThan reports whether the route would lack a login or a list that another route would have.
+func (r *route) admitsMoreThan(other *route) bool {
+	guards := listGuards(denyList, "", other.annotated(denyName)...)
+	for _, list := range other.allowLists() {
+		guards = append(guards, listGuards(allowList, "", list)...)
+	}
+	if other.hasLogin() {
+		guards = append(guards, guard{kind: login})
+	}
+	return slices.ContainsFunc(guards, func(g guard) bool { return !r.replaces(g) })
 }
 
 // remedy says how to make replaces true.

@@ -25,9 +25,10 @@ const foreignRoutes = `ingressroutes.traefik.io ingressroutetcps.traefik.io ingr
 // route is one way to an application: an Ingress, one of the foreignRoutes, or a route of the Gateway API on one listener.
 type route struct {
 	*object
-	hosts    []string
-	backends []*object           // Services
-	pods     []metav1.ObjectMeta // of the backends
+	hosts        []string
+	backendNames []string            // as NAMESPACE/NAME
+	backends     []*object           // the Services that the input has
+	pods         []metav1.ObjectMeta // of the backends
 
 	// class is nil if the input lacks it. controller is the name of its controller, or a guess.
 	className, controller string
@@ -52,6 +53,10 @@ func (r *route) sharesHost(other *route) bool {
 	return slices.ContainsFunc(r.hosts, func(host string) bool { return slices.Contains(other.hosts, host) })
 }
 
+func (r *route) sharesBackend(other *route) bool {
+	return slices.ContainsFunc(r.backendNames, func(name string) bool { return slices.Contains(other.backendNames, name) })
+}
+
 // findRoutes returns the routes that Wherry would take over.
 func findRoutes(c *cluster, r *report) (list []*route) {
 	for _, o := range c.objects {
@@ -66,6 +71,9 @@ func findRoutes(c *cluster, r *report) (list []*route) {
 	}
 	stays := func(rt *route) bool { return staysInstalled(rt.controller) }
 	for _, rt := range list {
+		if stays(rt) && rt.class == nil { // only its name suggests a tunnel
+			r.add(NotChecked, "the class "+rt.className, notInInput)
+		}
 		if stays(rt) {
 			r.add(NeedsSetting, rt.object, "the controller of the class %s decides who may connect; keep that class, and install its "+
 				"controller on Wherry", rt.className)
@@ -78,6 +86,7 @@ func newRoute(c *cluster, o *object, hosts []string, backends []any) *route {
 	slices.Sort(hosts)
 	r := &route{object: o, hosts: slices.Compact(hosts)}
 	for _, ref := range backends {
+		r.backendNames = append(r.backendNames, cmp.Or(text(ref, "namespace"), o.Namespace)+"/"+text(ref, "name"))
 		if svc := c.follow(ref, o.Namespace); svc != nil && !slices.Contains(r.backends, svc) {
 			r.backends = append(r.backends, svc)
 		}
@@ -133,7 +142,7 @@ func foreignRoute(c *cluster, o *object) *route {
 // listenerRoutes returns a route for each listener that may accept an object. Unlike the compiler, it also follows Gateways that are
 // missing or invalid, since their routes are served as soon as that is corrected.
 func listenerRoutes(c *cluster, o *object, r *report) (list []*route) {
-	if !has(o.spec(), "rules.backendRefs") { // it only redirects
+	if !has(o.spec(), "rules.backendRefs") && len(o.extensionRefs()) == 0 { // it only redirects; an extension may close a path
 		return nil
 	}
 	base := newRoute(c, o, texts(o.spec(), "hostnames"), at(o.spec(), "rules.backendRefs"))

@@ -79,7 +79,12 @@ func checkRouteSettings(c *cluster, rt *route, r *report) {
 	}
 }
 
+// checkAddresses checks what a Service, a Gateway or an IngressClass asks of the load balancer.
 func checkAddresses(c *cluster, o *object, r *report) {
+	if strings.EqualFold(gatewayAnnotation(o, ciliumRangesPolicy), "deny") {
+		r.add(Open, o, "its source ranges would be admitted instead of refused; first list the networks to admit, and remove %s",
+			ciliumRangesPolicy)
+	}
 	for _, address := range fixedAddresses(o) {
 		if a, err := netip.ParseAddr(address); err == nil && !a.IsUnspecified() && !c.settings.LoadBalancerAddresses.Contains(a) {
 			r.add(NeedsSetting, o.String()+" ("+address+")", "has a fixed address; add it to the setting load-balancer-addresses. It must "+
@@ -100,10 +105,6 @@ func checkService(c *cluster, o *object, svc *corev1.Service, r *report) {
 	checkAddresses(c, o, r)
 	if class := text(o.spec(), "loadBalancerClass"); class != "" && !staysInstalled(class) {
 		r.add(NeedsSetting, o, "gets no address from the built-in load balancer; remove spec.loadBalancerClass")
-	}
-	if strings.EqualFold(svc.Annotations[ciliumRangesPolicy], "deny") {
-		r.add(Open, o, "its source ranges would be admitted instead of refused; first list the networks to admit, and remove %s",
-			ciliumRangesPolicy)
 	}
 }
 

@@ -18,7 +18,7 @@ const (
 type traefik struct {
 	objects []*object // of Traefik's API groups
 	proxies []*proxy
-	seen    map[*object]bool // a chain may contain itself
+	seen    map[*object]bool // chains and parents may form a cycle
 }
 
 // guards returns the guards of the route and of its entry points.
@@ -28,13 +28,15 @@ func (t *traefik) guards(r *route) (list []guard) {
 	for _, svc := range r.backends {
 		names = append(names, splitList(svc.Annotations["traefik.ingress.kubernetes.io/service.middlewares"])...)
 	}
-	for _, ref := range extensionRefs(r) {
+	for _, ref := range r.extensionRefs() {
 		if text(ref, "kind") == "Middleware" {
 			names = append(names, qualified(r.Namespace, ref)...)
 		}
 	}
 	if mentions(r.group, "traefik") {
 		names = append(names, qualified(r.Namespace, at(r.spec(), "routes.middlewares")...)...)
+		names = append(names, qualified(r.Namespace, at(r.spec(), "routes.services.middlewares")...)...)
+		list = t.parentGuards(r)
 		options = append(options, qualified(r.Namespace, at(r.spec(), "tls.options")...)...)
 		if mentions(strings.Join(texts(r.spec(), "routes.match"), " "), "clientip(") {
 			list = append(list, guard{kind: allowList, source: "its match by ClientIP"})
@@ -53,19 +55,60 @@ func (r *route) entryPoints() []string {
 	return append(splitList(r.Annotations[traefikRouter+"entrypoints"]), texts(r.spec(), "entryPoints")...)
 }
 
+// parentGuards returns the guards of the IngressRoutes through which an IngressRoute gets its requests.
+func (t *traefik) parentGuards(r *route) (list []guard) {
+	for _, name := range qualified(r.Namespace, at(r.spec(), "parentRefs")...) {
+		found := t.find(r.Kind, name)
+		if len(found) == 0 {
+			list = append(list, guard{kind: unknown, source: "its parent " + name + ", which was not read"})
+		}
+		for _, o := range found {
+			if !t.seen[o] {
+				t.seen[o] = true
+				list = append(list, t.guards(&route{object: o})...)
+			}
+		}
+	}
+	return list
+}
+
+// defaultEntryPoints returns the entry points of the routes that name none, or nil for all.
+func (t *traefik) defaultEntryPoints() (names []string) {
+	for _, p := range t.proxies {
+		for _, key := range p.keys("entrypoints.") {
+			if strings.HasSuffix(key, ".asdefault") && p.options[key] != "false" {
+				names = append(names, strings.Split(key, ".")[1])
+			}
+		}
+	}
+	return names
+}
+
 // entryPointGuards returns a guard for a route that is not on the entry points that face the Internet. Those are the usual ones,
-// unless a route names a public one.
-func entryPointGuards(r *route, all []*route) []guard {
-	onPublic := func(r *route) bool { return slices.ContainsFunc(r.entryPoints(), isPublic) }
+// unless other routes are published by a further entry point.
+func (t *traefik) entryPointGuards(r *route, all []*route) []guard {
 	names := r.entryPoints()
-	if len(names) == 0 || onPublic(r) || !isOneOf(r.Kind, "Ingress IngressRoute") {
+	if len(names) == 0 {
+		names = t.defaultEntryPoints()
+	}
+	if len(names) == 0 || slices.ContainsFunc(names, isPublic) || !isOneOf(r.Kind, "Ingress IngressRoute") {
 		return nil
 	}
 	isUsual := func(name string) bool { return isOneOf(name, "web websecure http https") }
-	if slices.ContainsFunc(names, isUsual) && !slices.ContainsFunc(all, onPublic) {
-		return nil
+	source := "Traefik's entry point " + names[0]
+	if !slices.ContainsFunc(names, isUsual) {
+		return []guard{{kind: private, source: source}}
 	}
-	return []guard{{kind: private, source: "Traefik's entry point " + names[0]}}
+	for _, other := range all {
+		list := other.entryPoints()
+		for _, name := range list {
+			isFurther := slices.ContainsFunc(list, isUsual) && !isUsual(name) && !isPrivate(name) && !slices.Contains(names, name)
+			if isFurther || isPublic(name) {
+				return []guard{{kind: private, source: source + ", which the clients of " + name + " do not reach"}}
+			}
+		}
+	}
+	return nil
 }
 
 func splitList(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }

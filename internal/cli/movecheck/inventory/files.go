@@ -2,6 +2,8 @@ package inventory
 
 import (
 	"bytes"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -12,11 +14,13 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/documents"
+	"github.com/wherry-project/wherry/internal/base/safeyaml"
 )
 
 const (
 	maxInput = 256 << 20
 
+	empty     = "empty; see whether the command that renders it has failed"
 	template  = "a template; pass its rendered output"
 	encrypted = "encrypted; unless it has only Secrets, pass it decrypted, as by `sops -d`"
 )
@@ -31,18 +35,24 @@ func (v *Inventory) ReadPath(root string) error {
 		v.readFile(root)
 		return nil
 	}
+	var files int
 	// The separator makes the walk follow a root that is a link.
-	return filepath.WalkDir(root+string(filepath.Separator), func(path string, entry fs.DirEntry, err error) error {
+	err = filepath.WalkDir(root+string(filepath.Separator), func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			v.addUnreadable(path, err)
 		case !entry.IsDir():
+			files++
 			v.readEntry(path)
 		case entry.Name() == ".git":
 			return fs.SkipDir
 		}
 		return nil
 	})
+	if files == 0 {
+		v.addGap(root, empty)
+	}
+	return err
 }
 
 func (v *Inventory) readEntry(path string) {
@@ -95,6 +105,12 @@ func (v *Inventory) Read(name string, r io.Reader) {
 		v.addGap(name, "larger than %d MiB; split it", maxInput>>20)
 		return
 	}
+	switch {
+	case len(bytes.TrimSpace(text)) == 0:
+		v.addGap(name, empty)
+	case bytes.Contains(text, []byte("#@ ")): // ytt's templates are valid YAML, with their code in comments
+		v.addGap(name, template)
+	}
 	var document []byte
 	var number int
 	place := name
@@ -137,8 +153,23 @@ func diagnose(place string, text []byte) string {
 		return "its namespace, patches, components and charts are not applied; pass the output of `wherry kustomize DIRECTORY`"
 	case strings.HasPrefix(name, "Chart."), strings.Contains(name, "values"):
 		return "part of a chart; pass the output of `helm template`"
+	case hasUnquotedMetadata(text):
+		return "a label or an annotation is a number or a boolean; put its value in quotes"
 	case has("{{"), has("{%"), has("#@"):
 		return template
 	}
 	return "not a valid object with apiVersion, kind and metadata.name; correct it, or pass the output of the tool that reads it"
+}
+
+// hasUnquotedMetadata reports whether a document is valid YAML, with a number or a boolean as a label or an annotation.
+func hasUnquotedMetadata(text []byte) bool {
+	var document struct {
+		Metadata struct{ Labels, Annotations map[string]string }
+	}
+	data, err := safeyaml.ToJSON(text)
+	if err != nil {
+		return false
+	}
+	mismatch, ok := errors.AsType[*json.UnmarshalTypeError](json.Unmarshal(data, &document))
+	return ok && (mismatch.Value == "number" || mismatch.Value == "bool")
 }

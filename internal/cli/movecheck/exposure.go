@@ -1,0 +1,106 @@
+package movecheck
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/api/support"
+)
+
+// The checks in this file find routes that lose no protection, and yet would get requests from more clients.
+
+// hasWord reports whether a part of a name, between hyphens or the like, is one of some words.
+func hasWord(name, words string) bool {
+	parts := strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return strings.ContainsRune("-_.", r) })
+	return slices.ContainsFunc(parts, func(part string) bool { return isOneOf(part, words) })
+}
+
+// isPublic reports whether a class, a Gateway or an entry point has a usual name for facing the Internet.
+func isPublic(name string) bool {
+	return (mentions(name, "extern public outside internet") || hasWord(name, "ext wan")) && !isPrivate(name)
+}
+
+func isPrivate(name string) bool {
+	return mentions(name, "internal private nonpublic vpn tailscale") || hasWord(name, "no non not int lan local")
+}
+
+// checkClasses reports the routes of an IngressClass that the address of another class, or of a public Gateway, would reach.
+func (s *survey) checkClasses() {
+	byEntrance := map[string][]string{}
+	for _, class := range s.byResource[ingressClasses] { // also without routes, since the router may forward to its address
+		if key := s.entrance(class); !staysInstalled(text(class.spec(), "controller")) {
+			byEntrance[key] = append(byEntrance[key], class.Name)
+		}
+	}
+	list := slices.DeleteFunc(slices.Clone(s.routes), func(r *route) bool { return r.gateway != nil })
+	for _, r := range list {
+		if key := s.entrance(r.class); r.className != "" && !slices.Contains(byEntrance[key], r.className) {
+			byEntrance[key] = append(byEntrance[key], r.className)
+		}
+	}
+	for _, r := range list {
+		entrance := s.entrance(r.class)
+		others := slices.DeleteFunc(slices.Clone(byEntrance[entrance]), func(name string) bool { return name == r.className })
+		switch {
+		case isPublic(r.className), s.isReplaced(r, guard{kind: private}):
+		case isPublic(path.Base(entrance)):
+			s.report.add(Open, r, "would be served on the public Gateway %s; first give it an IngressClass with another Gateway or an "+
+				"address, or an allow list", entrance)
+		case r.className != "" && len(others) > 0:
+			s.report.add(Open, r, "its class %s would share an address with the class %s; first annotate the IngressClass %[1]s with "+
+				"%[3]s: ADDRESS", r.className, slices.Min(others), support.AddressAnnotation)
+		case slices.ContainsFunc(others, isPublic):
+			s.report.add(Open, r, "has no class, and would share an address with a public class; first set spec.ingressClassName")
+		}
+	}
+}
+
+// checkTunnel reports the lists of addresses that would see a tunnel instead of its clients.
+func (s *survey) checkTunnel(r *route) {
+	if len(s.settings.Ingress.TrustedProxies.Prefixes()) > 0 || len(r.annotated(allowNames+" "+denyName)) == 0 {
+		return
+	}
+	detects := func(o *object) bool {
+		return has(o.spec(), "clientIPDetection", "proxyProtocol", "enableProxyProtocol")
+	}
+	byPolicy := r.gateway != nil && slices.ContainsFunc(s.extensions, detects)
+	if byPolicy || slices.ContainsFunc(proxiesOf(s.proxies, r), (*proxy).isBehindProxy) {
+		s.report.add(Open, r, "its list of addresses would see the tunnel or proxy in front, and not the client; first put that proxy "+
+			"into the setting ingress-trusted-proxies")
+	}
+}
+
+// checkPaths reports the protected paths that would match less than before, and so leave requests to a less protected Ingress.
+func (s *survey) checkPaths(r *route) {
+	if r.resource != ingressResource {
+		return
+	}
+	ofHost := slices.DeleteFunc(slices.Clone(s.routes), func(other *route) bool {
+		return other.resource != ingressResource || !other.servesOneOf(r.hosts) || s.entrance(other.class) != s.entrance(r.class)
+	})
+	i := slices.IndexFunc(ofHost, func(other *route) bool { return other.sharesBackend(r) && other.admitsMoreThan(r) })
+	if i < 0 {
+		return
+	}
+	// Traefik compares a Prefix by characters. So does nginx, if any Ingress of the host has expressions.
+	mayBeTraefiks := r.controller == "" || mentions(r.controller, "traefik")
+	prefixByCharacters := mayBeTraefiks || slices.ContainsFunc(ofHost, (*route).hasExpressions)
+	for _, p := range at(r.spec(), "rules.http.paths") {
+		var narrows bool
+		switch text(p, "pathType") {
+		case "ImplementationSpecific":
+			narrows = !r.hasExpressions()
+		case "Prefix":
+			narrows = prefixByCharacters
+		}
+		if value := text(p, "path"); narrows && value != "" && !strings.HasSuffix(value, "/") {
+			s.report.add(Open, r, "its path %s would not match %[1]s.php, which %s serves with less protection; first give it the "+
+				`pathType ImplementationSpecific and the annotation %suse-regex: "true"`, value, ofHost[i].object, nginx)
+		}
+	}
+}
+
+func (r *route) hasExpressions() bool {
+	return r.Annotations[nginx+"use-regex"] == "true" || r.Annotations[nginx+"rewrite-target"] != ""
+}

@@ -1,0 +1,228 @@
+package movecheck
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+// findingCase expects a line of one harm with the text want or, if that is empty, no line of that harm.
+type findingCase struct {
+	name, manifests string
+	harm            Harm
+	want            string
+}
+
+func expectFindings(t *testing.T, cases []findingCase) {
+	t.Helper()
+	for _, tt := range cases {
+		t.Run(tt.name, func(t *testing.T) {
+			got := lines(t, tt.harm, annotate(tt.manifests, "APP", ""))
+			found := slices.ContainsFunc(got, func(line string) bool { return strings.Contains(line, tt.want) })
+			if found != (tt.want != "") {
+				t.Errorf("%s: got %q, want %q", tt.harm, got, tt.want)
+			}
+		})
+	}
+}
+
+func ingressClass(name, controller, annotations string) string {
+	return manifest("networking.k8s.io/v1/IngressClass", name+", annotations: {"+annotations+"}", "controller: "+controller)
+}
+
+func traefikRoute(name, spec string) string {
+	return middlewares() + manifest("traefik.io/v1alpha1/IngressRoute", name, spec)
+}
+
+func TestSnippetsAndAnnotations(t *testing.T) {
+	global := func(snippet string) string { return nginxWith(`server-snippet: "`+snippet+`"`, "") }
+	expectFindings(t, []findingCase{
+		{"redirect of strangers", global("if ($lan = 0) { return 302 /; }"), Open, "a restriction"},
+		{"included file", global("include /etc/nginx/lan.conf;"), Open, "a restriction"},
+		{"beside a rate limit", global("limit_req zone=a; location /admin { internal; }"), Open, "a restriction"},
+		{"closed path beside a list", global("location /a { allow 10.1.0.0/16; deny all; } location /b { deny all; }"), Open, "a restr"},
+		{"login", global("auth_request /auth;"), Open, "a login"},
+		{"headers", global(`# a; b\nadd_header A 'b; c'; location /ws { proxy_http_version 1.1; }`), Open, ""},
+		{"hash in a string", global("add_header A '#'; deny all;"), Open, "a restriction"},
+		{"plug-ins", nginxWith("plugins: gate", ""), Open, "a restriction"},
+		{"only the compiler knows it", ingress("a", "apisix", "/", "k8s.apisix.apache.org/http-block-methods: PUT"), Open, "a restriction"},
+		{"about the backend", nginxWith("", nginx+"proxy-ssl-verify: 'on', "), Open, ""},
+		{"list for everybody", ingress("a", "haproxy", "/", "haproxy.org/allow-list: 0.0.0.0/0"), Open, ""},
+		{"NGINX's master", ingress("a", "nginx", "/", "nginx.org/mergeable-ingress-type: master, nginx.org/basic-auth-secret: s") +
+			ingress("b", "nginx", "/b", ""), Open, "default/b (a.test): has a login"},
+		{"Cilium's own balancer", ingress("a", "cilium", "/", "ingress.cilium.io/loadbalancer-mode: dedicated"), Open, "a private"},
+		{"Gateway's inverted ranges", annotate(httpRoute(""), "GATEWAY", ciliumRangesPolicy+": deny, "+
+			"service.beta.kubernetes.io/load-balancer-source-ranges: 10.1.0.0/16"), Open, "admitted instead of refused"},
+	})
+}
+
+func TestPolicies(t *testing.T) {
+	response := func(code string) string {
+		return manifest("gateway.envoyproxy.io/v1alpha1/HTTPRouteFilter", "f", "directResponse: {statusCode: "+code+"}") +
+			manifest("gateway.networking.k8s.io/v1/HTTPRoute", "admin", `parentRefs: [{name: main}], rules: [{filters: [
+				{type: ExtensionRef, extensionRef: {group: gateway.envoyproxy.io, kind: HTTPRouteFilter, name: f}}]}]`) + httpRoute("")
+	}
+	certificates := func(frontend string) string {
+		return strings.Replace(envoy("ClientTrafficPolicy", onGateway, "tls: {clientValidation: {}}"), "port: 80, protocol: HTTP}]",
+			"port: 443, protocol: HTTPS}], tls: {frontend: {"+frontend+"}}", 1)
+	}
+	expectFindings(t, []findingCase{
+		{"route that only refuses", response("403"), Open, "HTTPRoute default/admin: has a restriction"},
+		{"route that only answers", response("200"), Open, ""},
+		{"script in a patch", envoy("EnvoyPatchPolicy", onGateway, "jsonPatches: [{name: envoy.filters.http.lua}]"), Open, "a restriction"},
+		{"aborted requests", envoy("BackendTrafficPolicy", onRoute, "faultInjection: {abort: {httpStatus: 403}}"), Open, "a restriction"},
+		{"rate limit", envoy("BackendTrafficPolicy", onRoute, "rateLimit: {}"), Ignored, "a rate limit"},
+		{"processor beside a rate limit", httpRoute("") + manifest("gateway.kgateway.dev/v1alpha1/TrafficPolicy", "p",
+			"targetRefs: [{"+onRoute+"}], extProc: {}, rateLimit: {}"), Open, "a restriction"},
+		{"exception in an allow list", envoy("SecurityPolicy", onRoute, `authorization: {rules: [
+			{action: Deny, principal: {clientCIDRs: [10.1.5.0/24]}}, {action: Allow, principal: {clientCIDRs: [10.1.0.0/16]}},
+			{action: Deny, principal: {clientCIDRs: [0.0.0.0/0, '::/0']}}]}`), Open, "denylist-source-range: 10.1.5.0/24"},
+		{"one target of two is missing", envoy("SecurityPolicy", onRoute+"}, {kind: HTTPRoute, name: b", "oidc: {}"), NotChecked,
+			"HTTPRoute default/b"},
+		{"target without a group", httpRoute("") + manifest("x.test/v1/Gate", "p", "targetRef: {"+onRoute+"}, jwt: {}"), Open, "a login"},
+		{"unknown words", httpRoute("") + manifest("x.test/v1/Gate", "p", "targetRef: {"+onRoute+"}, only: ann"),
+			NotChecked, "Gate default/p"},
+		{"Istio's path beside a list", istio("action: DENY, rules: [{from: [{source: {ipBlocks: [10.1.0.0/16]}}]}, " +
+			"{to: [{operation: {paths: [/admin]}}]}]"), Open, "a restriction"},
+		{"Istio admits all", istio("rules: [{}]"), Open, ""},
+		{"Istio admits nobody", istio(""), Open, "a restriction"},
+		{"Istio's tokens", istio("rules: [{from: [{source: {requestPrincipals: ['*']}}]}]"), Open, "a login"},
+		{"Istio's certificates", manifest("networking.istio.io/v1/VirtualService", "a", "gateways: [g]") +
+			manifest("networking.istio.io/v1/Gateway", "g", "selector: {a: b}, servers: [{tls: {mode: MUTUAL}}]"), Open, "certificates"},
+		{"Cilium refuses the world", nginxWith("", "") + manifest("cilium.io/v2/CiliumNetworkPolicy", "p",
+			"endpointSelector: {}, ingressDeny: [{fromEntities: [world]}]"), Open, "default/app (a.test): has a private address"},
+		{"certificates replaced", certificates("default: {validation: {}}"), Open, ""},
+		{"optional certificates", certificates("default: {validation: {mode: AllowInsecureFallback}}"), Open, "certificates"},
+		{"port without certificates", certificates("default: {validation: {}}, perPort: [{port: 443, tls: {}}]"), Open, "certificates"},
+	})
+}
+
+func TestUnreadConfiguration(t *testing.T) {
+	service := manifest("v1/Service", "proxy", "type: LoadBalancer, selector: {app: proxy}, ports: [{port: 80}]")
+	controller := func(fields string) string {
+		return service + workload("image: ingress-nginx/controller, "+fields, "") + ingress("app", "nginx", "/", "")
+	}
+	expectFindings(t, []findingCase{
+		{"complete", nginxWith("", "") + service, NotChecked, ""},
+		{"no Service", nginxWith("", ""), NotChecked, "the Service of Deployment default/proxy"},
+		{"another program's class", controller("") + ingress("b", "haproxy", "/b", ""), NotChecked, "the controller haproxy"},
+		{"another instance's class", controller("args: [--ingress-class=external]"), NotChecked, "the controller nginx"},
+		{"flags for a shell", controller("command: [sh, -c, 'exec controller --configmap=a/b']"), NotChecked, "ConfigMap a/b"},
+		{"ConfigMap by a variable", controller("args: [--configmap=$(CONFIG)]"), NotChecked, "$(CONFIG)"},
+		{"own template", controller("volumeMounts: [{name: t, mountPath: /etc/nginx/template}]"), NotChecked, "/etc/nginx/template"},
+		{"Contour", service + workload("image: contour", "") + ingress("a", "contour", "/", ""), NotChecked, "configuration is not read"},
+		{"Istio's Gateway", manifest("networking.istio.io/v1/VirtualService", "a", "gateways: [b/g]"), NotChecked, "Gateway b/g"},
+		{"Istio's overlay", gatewayClass("istio", "parametersRef: {kind: ConfigMap, name: p}") +
+			manifest("v1/ConfigMap", "p", "service: '['"), NotChecked, "ConfigMap default/p"},
+		{"login for an unread middleware", ingress("a", "traefik", "/", traefikRouter+"middlewares: x@file, "+withLogin),
+			NotChecked, "x@file"},
+		{"list for unread networks", nginxWith("block-cidrs: '${GUESTS}'", withDeny+", "), NotChecked, "a deny list"},
+		{"class that only sounds like a tunnel", ingress("a", "cloudflare", "/", ""), NotChecked, "the class cloudflare"},
+		{"encrypted value", ingress("a", "wherry", "/", "a: 'ENC[AES256_GCM,data:a]'"), NotChecked, "Ingress default/a"},
+		{"two of a name", ingress("a", "wherry", "/", "") + ingress("a", "wherry", "/b", ""), NotChecked, "differing objects"},
+	})
+}
+
+func TestTraefik(t *testing.T) {
+	on := func(name, entryPoints string) string {
+		return ingress(name, "traefik", "/"+name, traefikRouter+"entrypoints: '"+entryPoints+"'")
+	}
+	inFile := func(config string) string {
+		return workload("image: traefik", "volumes: [{name: v, configMap: {name: c}}]") +
+			manifest("v1/ConfigMap", "c", "a.yml: 'http: {middlewares: {x: {"+config+"}}}'") +
+			ingress("a", "traefik", "/", traefikRouter+"middlewares: x@file")
+	}
+	expectFindings(t, []findingCase{
+		{"default entry point", workload("image: traefik, args: [--entryPoints.websecure.asDefault=true]", "") + on("a", "") +
+			on("b", "public"), Open, "default/a (a.test): has a private address"},
+		{"all entry points", on("a", "") + on("b", "public"), Open, ""},
+		{"further entry point", on("a", "websecure") + on("b", "websecure,tunnel"), Open, "which the clients of tunnel do not reach"},
+		{"further private entry point", on("a", "websecure") + on("b", "websecure,vpn"), Open, ""},
+		{"parent", traefikRoute("a", "parentRefs: [{name: b}], routes: [{middlewares: [{name: sso}]}]") +
+			traefikRoute("b", "parentRefs: [{name: a}]"), Open, "default/b: has a login"},
+		{"missing parent", traefikRoute("b", "parentRefs: [{name: a}]"), Open, "was not read"},
+		{"middleware of a backend", traefikRoute("a", "routes: [{services: [{name: a, middlewares: [{name: sso}]}]}]"), Open, "a login"},
+		{"login in a file", inFile("basicAuth: {usersFile: a}"), Open, "a login"},
+		{"headers in a file", inFile("headers: {frameDeny: true}"), Open, ""},
+		{"variables", middlewares() + on("a", "web") + workload("image: traefik, envFrom: [{configMapRef: {name: c}}]", "") +
+			manifest("v1/ConfigMap", "c", "TRAEFIK_ENTRYPOINTS_WEB_HTTP_MIDDLEWARES: default-sso@kubernetescrd"), Open, "a login"},
+		{"default TLS options", on("a", "") + manifest("traefik.io/v1alpha1/TLSOption", "default",
+			"clientAuth: {clientAuthType: RequireAndVerifyClientCert}"), Open, "client certificates"},
+	})
+}
+
+func TestSuccessors(t *testing.T) {
+	const api = "match: 'Host(`a.test`) && (PathPrefix(`/api`) || Path(`/ping`))'"
+	split := func(rule, path, annotation string) string {
+		return traefikRoute("a", "routes: [{match: 'Host(`a.test`)', middlewares: [{name: sso}]}, {"+rule+"}]") +
+			ingress("a", "traefik", "/", annotation) + ingress("public", "traefik", path, "")
+	}
+	hostless := traefikRoute("a", "routes: [{match: 'PathPrefix(`/`)', middlewares: [{name: lan}], services: [{name: app}]}]")
+	expectFindings(t, []findingCase{
+		{"public path", split(api, "/api", withLogin), Open, ""},
+		{"no login for the rest", split(api, "/api", ""), Open, "a login"},
+		{"another path", split(api, "/admin", withLogin), Open, "a login"},
+		{"prefix for an exact path", split(api, "/ping", withLogin), Open, "a login"},
+		{"outranked path", split(api+", priority: 1", "/api", withLogin), Open, "a login"},
+		{"protected path", split(api+", middlewares: [{name: sso}]", "/api", withLogin), Open, "a login"},
+		{"path with a key", split("match: 'Host(`a.test`) && PathPrefix(`/api`) && Header(`k`, `v`)'", "/api", withLogin), Open, "a login"},
+		{"all other paths", split("match: 'Host(`a.test`) && !PathPrefix(`/api`)'", "/api", withLogin), Open, "a login"},
+		{"no host, replaced", hostless + ingress("a", "traefik", "/", withList), Open, ""},
+		{"no host, not replaced", hostless + ingress("a", "traefik", "/", ""), Open, "an allow list"},
+	})
+}
+
+func TestExposure(t *testing.T) {
+	beside := func(class string) string { return ingress("a", class, "/a", "") + ingress("b", "external", "/b", "") }
+	admin := func(class, own, other string) string {
+		return ingress("a", class, "/admin", own) + ingress("b", class, "/", other)
+	}
+	prefix := strings.NewReplacer("ImplementationSpecific", "Prefix").Replace
+	const regexp = nginx + "use-regex: 'true'"
+	expectFindings(t, []findingCase{
+		{"negated name", beside("non-public"), Open, "share an address"},
+		{"similar name", beside("nginx-extra"), Open, "share an address"},
+		{"no class", beside("null"), Open, "has no class"},
+		{"nginx in a tailnet", beside("a") + ingressClass("a", "k8s.io/nginx-tailscale", ""), Open, "share an address"},
+		{"class without Ingresses", ingress("a", "lan", "/", "") + ingressClass("external", "k8s.io/a", ""), Open, "share an address"},
+		{"beside a tunnel's class", ingress("a", "lan", "/", "") + ingressClass("b", "tailscale.com/ts-ingress", ""), Open, ""},
+		{"Gateway of all classes", beside("lan") + ingressClass("lan", "k8s.io/a", "wherry.dev/gateway: a/main") +
+			manifest("v1/ConfigMap", "wherry, namespace: kube-system", "ingress-gateway: a/main"), Open, "share an address"},
+		{"public Gateway", ingress("a", "lan", "/", "") + ingressClass("lan", "k8s.io/a", "wherry.dev/gateway: a/external"),
+			Open, "a/external"},
+		{"class of an IngressRoute", traefikRoute("a", "ingressClassName: lan") + traefikRoute("b", "ingressClassName: external"),
+			Open, "IngressRoute default/a: its class"},
+		{"PROXY protocol", nginxWith("use-proxy-protocol: 'true'", withList+", "), Open, "ingress-trusted-proxies"},
+		{"login within a list", admin("nginx", withLogin+", "+withList, withList), Open, "/admin.php"},
+		{"narrower list", admin("nginx", withList, nginx+"allowlist-source-range: 10.0.0.0/8"), Open, "/admin.php"},
+		{"deny list", admin("nginx", withDeny, ""), Open, "/admin.php"},
+		{"same protection", admin("nginx", withList, withList), Open, ""},
+		{"unread Service", strings.ReplaceAll(admin("nginx", withLogin, ""), "service: {name: app", "service: {name: b"),
+			Open, "/admin.php"},
+		{"half of the remedy", prefix(admin("traefik", withLogin+", "+regexp, "")), Open, "/admin.php"},
+		{"nginx's Prefix", prefix(admin("nginx", withLogin, "")), Open, ""},
+		{"nginx's Prefix beside an expression", prefix(admin("nginx", withLogin, regexp)), Open, "/admin.php"},
+	})
+}
+
+func TestObjectsAndSettings(t *testing.T) {
+	storageClass := func(provisioner string) string {
+		return "{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: a}, provisioner: " + provisioner + "}"
+	}
+	expectFindings(t, []findingCase{
+		{"unknown field", manifest("v1/Service", "a", "loadBalancerSourceRange: [10.1.0.0/16]"), Ignored, "spec.loadBalancerSourceRange"},
+		{"wrong type", manifest("v1/Service", "a", "ports: 80"), CannotRun, "the API refuses it"},
+		{"runtime class", workload("image: a", "runtimeClassName: nvidia"), CannotRun, "CDI"},
+		{"containerd", workload("image: a", "volumes: [{name: v, hostPath: {path: /run/containerd}}]"), CannotRun, "containerd"},
+		{"k3s' class", storageClass(localPathProvisioner), BuiltIn, "local volumes"},
+		{"Longhorn", storageClass("driver.longhorn.io"), NeedsSetting, "Longhorn"},
+		{"external address", manifest("v1/Service", "a", "externalIPs: [10.1.0.9]"), NeedsSetting, "external-ips"},
+		{"balancer's class", manifest("v1/Service", "a", "type: LoadBalancer, loadBalancerClass: a/b"), NeedsSetting, "loadBalancerClass"},
+		{"inverted ranges", manifest("v1/Service", "a, annotations: {"+ciliumRangesPolicy+": Deny}", "type: LoadBalancer"),
+			Open, "instead"},
+		{"default certificate", workload("image: ingress-nginx/controller, args: [--default-ssl-certificate, a/b]", ""),
+			NeedsSetting, "a/b"},
+		{"isolated backend", httpRoute("") + manifest("networking.k8s.io/v1/NetworkPolicy", "p", "podSelector: {}"),
+			NeedsSetting, "admit the"},
+	})
+}
