@@ -351,6 +351,20 @@ func TestQuotaDelaysUpdate(t *testing.T) {
 	})
 }
 
+// TestRollbacksFillNoNode has a namespace whose earlier rollbacks have left more in the trash than its quota allows.
+func TestRollbacksFillNoNode(t *testing.T) {
+	withData(t, func(w *rollbackCluster) {
+		w.make(&corev1.ResourceQuota{}, `{metadata: {name: disk, namespace: default}, spec: {hard: {requests.storage: 4Gi}}}`)
+		w.keepDeleted("default", 3<<30)
+		w.update("good:2")
+		w.wantRecord("quota disk is exceeded on node n1")
+		w.wantPods("good:1")
+		w.keepDeleted("default", 2<<30) // as after one rollback
+		w.run(pastDeadline)
+		w.want("good:2", rollback.Complete, "v1 v2")
+	})
+}
+
 func TestLostSnapshotRevertsNoClaim(t *testing.T) {
 	withData(t, func(w *rollbackCluster) {
 		w.begin("bad:2")

@@ -7,8 +7,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
 )
 
 // withRoom adds the node n1 with 10Gi for volumes.
@@ -116,7 +118,7 @@ func (c *cluster) keepDeleted(namespace string, bytes int64) {
 	c.t.Helper()
 	change(c, "nodes", "", "n1", func(n *corev1.Node) {
 		data := []claims.UnclaimedData{{Volume: "old", Namespace: namespace, Held: bytes}}
-		n.Annotations[claims.UnclaimedAnnotation] = claims.FormatUnclaimed(data)
+		metav1.SetMetaDataAnnotation(&n.ObjectMeta, claims.UnclaimedAnnotation, claims.FormatUnclaimed(data))
 	})
 }
 
@@ -201,9 +203,7 @@ func TestLoweredRequestFreesOnlyWhatTheNodeLeft(t *testing.T) {
 				}
 			}
 			for _, request := range []string{"8Gi", "2Gi"} {
-				change(c, pvcs, "default", "data", func(claim *corev1.PersistentVolumeClaim) {
-					claim.Spec.Resources.Requests[corev1.ResourceStorage] = qty(request)
-				})
+				c.requestSizes(request)
 				expect(request, "8Gi")
 			}
 			report := func(size string) error {
@@ -220,4 +220,62 @@ func TestLoweredRequestFreesOnlyWhatTheNodeLeft(t *testing.T) {
 			expect(taken, taken)
 		})
 	}
+}
+
+// requestSizes gives the claim data one request after the other.
+func (c *cluster) requestSizes(sizes ...string) {
+	c.t.Helper()
+	for _, size := range sizes {
+		change(c, pvcs, "default", "data", func(claim *corev1.PersistentVolumeClaim) {
+			claim.Spec.Resources.Requests[corev1.ResourceStorage] = qty(size)
+		})
+		pass(time.Second)
+	}
+}
+
+// TestSnapshotOfALoweredRequestCountsInFull takes a snapshot before the node's report, which a user can delay by writing the claim.
+func TestSnapshotOfALoweredRequestCountsInFull(t *testing.T) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
+		w.requestSizes("8Gi", "2Gi")
+		w.take("cheap", "")
+		w.wantReady("cheap")
+		if charge, _ := snapshots.ChargeOf(w.snapshot("cheap")); charge.String() != "local=8Gi" {
+			t.Errorf("the charge is %s, want local=8Gi", charge)
+		}
+	})
+}
+
+// TestLoweredRequestFreesNoReplica has a primary that reports its device before that has grown to the size of the images.
+func TestLoweredRequestFreesNoReplica(t *testing.T) {
+	withReplicatedApp(t, 2, func(w *replicaCluster) {
+		w.requestSizes("3Gi", "2Gi")
+		err := growingClaim{w.cluster}.reportStatus(func(claim *corev1.PersistentVolumeClaim) {
+			claim.Status.Capacity[corev1.ResourceStorage] = qty("2Gi")
+		})
+		if got := w.claimNamed("data").Status.AllocatedResources.Storage(); err != nil || got.String() != "3Gi" {
+			w.t.Errorf("quotas count %s (%v), want 3Gi", got, err)
+		}
+	})
+}
+
+func TestClaimDeletedByForceFreesNoQuota(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		c.withRoom()
+		c.make(&corev1.ResourceQuota{}, `{metadata: {name: disk, namespace: default}, spec: {hard: {requests.storage: 1Gi}}}`)
+		c.claim("first", "")
+		c.user("first", "first")
+		c.phase("pods", "first", "Running")
+		c.delete(pvcs, "default", "first")
+		change(c, pvcs, "default", "first", func(claim *corev1.PersistentVolumeClaim) { claim.Finalizers = nil })
+		c.claim("second", "")
+		c.user("second", "second")
+		pass(time.Minute)
+		if all := list[*corev1.PersistentVolume](c, pvs, ""); len(all) != 1 {
+			t.Fatalf("the namespace has %d volumes, and a quota for 1", len(all))
+		}
+		c.event("second", "ProvisioningFailed", "quota disk gives no more space on node n1 while pod first uses the deleted claim first")
+		c.delete("pods", "default", "first")
+		pass(time.Minute)
+		c.phase("pods", "second", "Running")
+	})
 }

@@ -30,7 +30,7 @@ func chargeSnapshot(r *Request) error {
 	charge, charged := snapshots.ChargeOf(old)
 	if v := volumeToCharge(r, obj); v != nil {
 		// A charge only rises: a user could otherwise free quota that the snapshot still takes up.
-		if current := snapshots.ChargeFor(v); !charged || current.Covers(charge) {
+		if current := SnapshotCharge(r.Snapshot, v); !charged || current.Covers(charge) {
 			charge = current
 			charged = true
 		}
@@ -40,6 +40,17 @@ func chargeSnapshot(r *Request) error {
 		metav1.SetMetaDataAnnotation(&obj.ObjectMeta, snapshots.ChargeAnnotation, charge.String())
 	}
 	return nil
+}
+
+// SnapshotCharge returns the charge for a snapshot of a bound volume. After its claim's request was lowered, the data may be as large
+// as the allocated size.
+func SnapshotCharge(s *store.Snapshot, v *corev1.PersistentVolume) snapshots.Charge {
+	charge := snapshots.ChargeFor(v)
+	key := api.Key{Resource: claimsObject, Namespace: v.Spec.ClaimRef.Namespace, Name: v.Spec.ClaimRef.Name}
+	if c, ok := s.Lookup(key).(*corev1.PersistentVolumeClaim); ok && c.Status.AllocatedResources.Storage().Cmp(charge.Size) > 0 {
+		charge.Size = c.Status.AllocatedResources.Storage().DeepCopy()
+	}
+	return charge
 }
 
 // volumeToCharge returns the local volume of which a snapshot has yet to be taken, or nil.

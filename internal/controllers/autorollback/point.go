@@ -12,6 +12,8 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
@@ -41,9 +43,26 @@ func (p point) check(u *rollback.Update, ordinal int) error {
 		case !snapshots.Defined(state):
 			return errors.New("the cluster has no VolumeSnapshots: " + snapshots.InstallAdvice)
 		}
-		if err := p.seen.checkSnapshot(v.Claim); err != nil {
+		if err := cmp.Or(p.seen.checkSnapshot(v.Claim), p.checkTrash(v.Claim)); err != nil {
 			return fmt.Errorf("a snapshot of claim %s is refused: %w", v.Claim, err)
 		}
+	}
+	return nil
+}
+
+// checkTrash returns an error if the namespace's protected data on a claim's node exceed a quota. Each revert adds to these data, so a
+// user could otherwise fill the node by updates that fail.
+func (p point) checkTrash(name string) error {
+	state := p.seen.state
+	key := api.Key{Resource: "persistentvolumeclaims", Namespace: p.seen.GetNamespace(), Name: name}
+	claim, claimErr := store.Get[*corev1.PersistentVolumeClaim](state, key)
+	node, nodeErr := store.Get[*corev1.Node](state, api.Key{Resource: "nodes", Name: claims.Home(p.seen.VolumeOf(name, state.Lookup))})
+	quotas, quotaErr := store.List[*corev1.ResourceQuota](state, "resourcequotas", key.Namespace)
+	if err := cmp.Or(claimErr, nodeErr, quotaErr); err != nil {
+		return err
+	}
+	if excess, quota := claims.QuotaExcess(slices.Values(quotas), claim, node); excess > 0 {
+		return fmt.Errorf("quota %s is exceeded on node %s, where %s", quota, node.Name, messages.SpaceProtected())
 	}
 	return nil
 }

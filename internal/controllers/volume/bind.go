@@ -156,7 +156,8 @@ func (c *controller) annotate(
 	return obj.(*corev1.PersistentVolumeClaim), nil
 }
 
-// errStaysSelected means that a prime claim has to wait for its node. It has no pod, so nothing would select a node for it again.
+// errStaysSelected means that a claim has to wait for its node. The scheduler would select the same node again or, for a prime
+// claim, which has no pod, no node at all.
 var errStaysSelected = errors.New("the selected node cannot take the volume now")
 
 // create creates a volume of the built-in driver for a claim and binds the two.
@@ -198,6 +199,10 @@ func (c *controller) create(ctx context.Context, claim *corev1.PersistentVolumeC
 	case noSecondary != "":
 		c.events.Event(claim, corev1.EventTypeWarning, provisioningFailed, noSecondary)
 		return c.deselect(ctx, claim)
+	}
+	if why := evadesQuota(s, claim, volumes, node.Name); why != "" {
+		c.events.Event(claim, corev1.EventTypeWarning, provisioningFailed, why)
+		return errStaysSelected
 	}
 	v := claims.LocalVolume("pvc-"+string(claim.UID), claim, class, node.Name)
 	if claims.Replicates(class) {

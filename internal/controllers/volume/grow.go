@@ -52,7 +52,7 @@ func (c *controller) grow(
 	case grows && allocated.Cmp(size) < 0:
 		status.AllocatedResources = corev1.ResourceList{corev1.ResourceStorage: size}
 		return nil
-	case !grows && allocated.Cmp(size) > 0:
+	case !grows && allocated.Cmp(size) > 0 && !claims.Replicated(v): // a primary reports its device, which grows later than the images
 		status.AllocatedResources = corev1.ResourceList{corev1.ResourceStorage: size}
 	}
 	if v.Spec.Capacity.Storage().Cmp(size) != 0 {
@@ -112,7 +112,7 @@ func noRoomToGrow(
 		if err != nil || node == nil {
 			return fmt.Sprintf("node %s does not exist, so it has no room", name), err
 		}
-		if why := cmp.Or(lacksRoom(node, volumes, more), exceedsQuota(s, claim, node)); why != "" {
+		if why := cmp.Or(lacksRoom(node, volumes, more), exceedsQuota(s, claim, node), evadesQuota(s, claim, volumes, name)); why != "" {
 			return why, nil
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -97,6 +98,53 @@ func exceedsQuota(s *store.Snapshot, c *corev1.PersistentVolumeClaim, n *corev1.
 		return fmt.Sprintf("quota %s would be exceeded on node %s, where %s", quota, n.Name, messages.SpaceProtected())
 	}
 	return ""
+}
+
+// evadesQuota returns why a claim under a quota gets no space on a node, or "". A user can remove the finalizer of a deleted claim. Its
+// pod then keeps a volume that counts neither as a claim nor as protected data.
+func evadesQuota(s *store.Snapshot, c *corev1.PersistentVolumeClaim, volumes []*corev1.PersistentVolume, node string) string {
+	quotas, err := store.List[*corev1.ResourceQuota](s, "resourcequotas", c.Namespace)
+	if err != nil {
+		return "read the quotas: " + err.Error()
+	}
+	i := slices.IndexFunc(quotas, limitsClaims)
+	if i < 0 {
+		return ""
+	}
+	for _, v := range volumes {
+		ref := v.Spec.ClaimRef
+		if ref == nil || ref.Namespace != c.Namespace || claims.Home(v) != node || !awaitsTrash(s, v) {
+			continue
+		}
+		for r := range s.Scan("pods", c.Namespace, api.Key{}) {
+			if p, ok := s.Lookup(r.Key).(*corev1.Pod); ok && p.Spec.NodeName == node && claims.Uses(p, v) {
+				return fmt.Sprintf("quota %s gives no more space on node %s while pod %s uses the deleted claim %s (delete that pod)",
+					quotas[i].Name, node, p.Name, ref.Name)
+			}
+		}
+	}
+	return ""
+}
+
+// limitsClaims reports whether a quota limits the size or the number of claims, of any class.
+func limitsClaims(q *corev1.ResourceQuota) bool {
+	for name := range q.Spec.Hard {
+		if strings.HasSuffix(string(name), string(corev1.ResourceRequestsStorage)) || strings.HasSuffix(string(name), claimsResource) {
+			return true
+		}
+	}
+	return false
+}
+
+// awaitsTrash reports whether the claim in a volume's claimRef is gone, and the data go to the trash as soon as they are unused.
+func awaitsTrash(s *store.Snapshot, v *corev1.PersistentVolume) bool {
+	ref := v.Spec.ClaimRef
+	claim, exists := s.Get(api.Key{Resource: claimsResource, Namespace: ref.Namespace, Name: ref.Name})
+	if ref.UID == "" || exists && claim.UID == string(ref.UID) {
+		return false
+	}
+	deletes := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete
+	return deletes && slices.Contains(v.Finalizers, claims.DataFinalizer) && !claims.HeldFromTrash(v)
 }
 
 // lacksRoom returns why a node cannot give more bytes to its volumes, or "".

@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
@@ -78,7 +79,8 @@ func (c *controller) take(ctx context.Context, s *store.Snapshot, content *snaps
 	case claims.Arriving(v) != "":
 		return fmt.Errorf("claim %s is %s: the snapshot is taken afterwards", snapshots.ClaimOf(snap), claims.Arriving(v))
 	}
-	if err := c.charge(ctx, s, snap, v); err != nil {
+	charge := admission.SnapshotCharge(s, v)
+	if err := c.charge(ctx, s, snap, charge); err != nil {
 		return err
 	}
 	if former, placed := snapshots.PlaceOf(content); former != at {
@@ -98,7 +100,7 @@ func (c *controller) take(ctx context.Context, s *store.Snapshot, content *snaps
 	if err := checkRoomForRevert(s, snap, at.Node, data.Used); err != nil {
 		return err
 	}
-	data.Size = min(data.Size, claims.Bytes(v.Spec.Capacity.Storage())) // the node rounds up, and does so again for a restore
+	data.Size = min(data.Size, claims.Bytes(&charge.Size)) // the node rounds up, and does so again for a restore
 	if err := c.markReady(ctx, content, at, data); err != nil {
 		return err
 	}
@@ -131,8 +133,7 @@ func checkRoomForRevert(s *store.Snapshot, snap *snapshots.Snapshot, nodeName st
 }
 
 // charge makes a snapshot count against the quotas with the present size of its volume.
-func (c *controller) charge(ctx context.Context, s *store.Snapshot, snap *snapshots.Snapshot, v *corev1.PersistentVolume) error {
-	want := snapshots.ChargeFor(v)
+func (c *controller) charge(ctx context.Context, s *store.Snapshot, snap *snapshots.Snapshot, want snapshots.Charge) error {
 	if has, _ := snapshots.ChargeOf(snap); has.Covers(want) {
 		return nil
 	}
