@@ -147,16 +147,16 @@ func TestFlowsOfRemovedNodePorts(t *testing.T) {
 }
 
 // TestPortsInUse checks that ports of the host's programs and host ports of pods are reported, but neither
-// service ports nor ephemeral ports.
+// service ports nor ephemeral ports that no service has.
 func TestPortsInUse(t *testing.T) {
 	var fake nfttest.Fake
 	p := newProxy(&fake, &noConnections{}, machine(
 		frontend{proto: TCP, port: 22}, frontend{addr("10.0.0.1"), UDP, 53},
-		frontend{addr("127.0.0.1"), TCP, 631}, frontend{proto: UDP, port: 40000}))
+		frontend{addr("127.0.0.1"), TCP, 631}, frontend{proto: UDP, port: 40000}, frontend{proto: TCP, port: 50022}))
 	cfg := base()
 	node := external("demo/node", 2, 1, 3)
 	node.Ports[0].NodePort = 30080
-	cfg.Services = ServicesOf(node, external("demo/web", 2, 80, 1, "10.0.0.1"))
+	cfg.Services = ServicesOf(node, external("demo/web", 2, 80, 1, "10.0.0.1"), external("demo/high", 2, 50022, 1))
 	host := func(name string, created int64, port uint16) HostPort {
 		return HostPort{Name: name, Created: created, Protocol: TCP, Port: port, Endpoint: endpoint("10.244.1.9:9")}
 	}
@@ -164,7 +164,7 @@ func TestPortsInUse(t *testing.T) {
 	if err := p.Apply(t.Context(), cfg); err != nil {
 		t.Fatal(err)
 	}
-	if got := fmt.Sprint(p.PortsInUse()); got != "[22/TCP 53/UDP 443/TCP]" {
+	if got := fmt.Sprint(p.PortsInUse()); got != "[22/TCP 53/UDP 443/TCP 50022/TCP]" {
 		t.Errorf("ports in use: %s", got)
 	}
 }

@@ -20,7 +20,7 @@ func (p PortInUse) String() string {
 }
 
 // ephemeral is the first port of Linux' ephemeral range. Ephemeral ports change all the time, so they are
-// not reported.
+// reported only if a service has them: its source ranges could shut out the clients of a program such as WireGuard.
 const ephemeral = 32768
 
 // PortsInUse returns the ports of the node's addresses that no load balancer can use, sorted, as of the last
@@ -43,10 +43,19 @@ func sortedPorts(list []PortInUse) []PortInUse {
 }
 
 func (s *state) portsInUse() (out []PortInUse) {
+	wanted := map[PortInUse]bool{}
+	for service := range s.Services.All() {
+		for _, p := range service.Ports {
+			if p.Port >= ephemeral {
+				wanted[PortInUse{p.Protocol, p.Port}] = true
+			}
+		}
+	}
 	for f := range s.host.listening {
 		wildcard := !f.addr.IsValid()
 		atNodeAddress := wildcard || slices.Contains(s.NodeAddresses, f.addr)
-		if f.port < ephemeral && atNodeAddress {
+		matters := f.port < ephemeral || wanted[PortInUse{f.proto, f.port}]
+		if matters && atNodeAddress {
 			out = append(out, PortInUse{f.proto, f.port})
 		}
 	}

@@ -44,18 +44,21 @@ func TestSecondaryAddresses(t *testing.T) {
 			data: {load-balancer-addresses: 192.168.50.10, api-address: 192.168.50.11, %s}}`, more)
 	}
 	objects := []api.Object{settings("")}
-	service := func(i int, at string) *corev1.Service {
+	service := func(i int, at ...string) *corev1.Service {
 		list := labService{policy: "Cluster", on: []int{2}}.objects(t, i)
 		objects = append(objects, list...)
 		s := list[0].(*corev1.Service)
 		s.Spec.ExternalIPs = nil
-		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: at}}
+		s.Status.LoadBalancer.Ingress = nil
+		for _, ip := range at {
+			s.Status.LoadBalancer.Ingress = append(s.Status.LoadBalancer.Ingress, corev1.LoadBalancerIngress{IP: ip})
+		}
 		return s
 	}
-	service(1, "10.0.0.1").Spec.HealthCheckNodePort = 31000
-	service(2, "10.0.0.1").Spec.LoadBalancerSourceRanges = []string{"10.0.0.8/32"}
-	service(3, "10.0.0.1").Spec.LoadBalancerIP = "10.0.0.1"
-	service(4, "10.0.0.1").Annotations = map[string]string{"metallb.io/loadBalancerIPs": "10.0.0.1,fd00::1"}
+	service(1, "10.0.0.1", "fd00::1").Spec.HealthCheckNodePort = 31000
+	service(2, "10.0.0.1", "fd00::1").Spec.LoadBalancerSourceRanges = []string{"10.0.0.8/32"}
+	service(3, "10.0.0.1", "fd00::1").Spec.LoadBalancerIP = "10.0.0.1"
+	service(4, "10.0.0.1", "fd00::1").Annotations = map[string]string{"metallb.io/loadBalancerIPs": "10.0.0.1,fd00::1"}
 	service(5, "192.168.50.13").Spec.LoadBalancerIP = private[0].String()
 	gateway := service(6, "")
 	gateway.Namespace = routing.Namespace

@@ -101,7 +101,11 @@ func balancer(s *corev1.Service) netpolicy.Balancer {
 	for _, r := range sourceRanges(s) {
 		b.Sources = append(b.Sources, parsePrefixes([]string{strings.TrimSpace(r)})...)
 	}
+	assigned := assignedPorts(s)
 	for _, p := range s.Spec.Ports {
+		if isPending(p, assigned) { // the port may belong to another service, or to a program of the node
+			continue
+		}
 		b.Ports = append(b.Ports, netpolicy.Port{Protocol: uint8(protocol(p.Protocol)), First: uint16(p.Port), Last: uint16(p.Port)})
 	}
 	return b

@@ -47,6 +47,11 @@ func assignedPorts(s *corev1.Service) map[corev1.PortStatus]bool {
 	return out
 }
 
+// isPending reports whether the load balancer has yet to assign a port. assigned is a result of assignedPorts.
+func isPending(p corev1.ServicePort, assigned map[corev1.PortStatus]bool) bool {
+	return len(assigned) > 0 && !assigned[corev1.PortStatus{Port: p.Port, Protocol: p.Protocol}]
+}
+
 func protocol(p corev1.Protocol) svcproxy.Protocol {
 	switch p {
 	case corev1.ProtocolUDP:
@@ -59,6 +64,9 @@ func protocol(p corev1.Protocol) svcproxy.Protocol {
 
 // balancerAddresses returns the addresses of a service's load balancer that nodes translate.
 func balancerAddresses(s *corev1.Service) []netip.Addr {
+	if s.DeletionTimestamp != nil { // a finalizer can preserve the status, although the addresses are free for other services
+		return nil
+	}
 	var out []netip.Addr
 	for _, in := range s.Status.LoadBalancer.Ingress {
 		if in.IPMode == nil || *in.IPMode == corev1.LoadBalancerIPModeVIP {

@@ -116,7 +116,7 @@ func (c *ruleCache) service(s *corev1.Service) svcproxy.Service {
 	assigned := assignedPorts(s)
 	for _, p := range s.Spec.Ports {
 		port := servicePort(parts[portKey{p.Name, p.Protocol}], p, c.nodes.newHints())
-		port.Pending = len(assigned) > 0 && !assigned[corev1.PortStatus{Port: p.Port, Protocol: p.Protocol}]
+		port.Pending = isPending(p, assigned)
 		out.Ports = append(out.Ports, port)
 	}
 	return out

@@ -79,11 +79,15 @@ func (c *ruleCache) secondaryIPs(ports ...corev1.ServicePort) (out []netip.Addr)
 // secondaryBalancerIPs returns the secondary addresses of a load balancer that has this node's address without having named it. It
 // leaves out an address at which a program has one of the ports, since the source ranges would shut out that program's clients.
 func (c *ruleCache) secondaryBalancerIPs(s *corev1.Service) []netip.Addr {
-	if s.Spec.LoadBalancerClass != nil || !slices.ContainsFunc(balancerAddresses(s), c.nodes.advertises) {
+	assigned := balancerAddresses(s)
+	if s.Spec.LoadBalancerClass != nil || !slices.ContainsFunc(assigned, c.nodes.advertises) {
 		return nil
 	}
 	if _, named := assignment.RequestedAddresses(s); len(named) > 0 {
 		return nil
 	}
-	return c.secondaryIPs(s.Spec.Ports...)
+	// In the other family, the same ports may belong to another service.
+	return slices.DeleteFunc(c.secondaryIPs(s.Spec.Ports...), func(a netip.Addr) bool {
+		return !slices.ContainsFunc(assigned, func(own netip.Addr) bool { return own.Is4() == a.Is4() })
+	})
 }

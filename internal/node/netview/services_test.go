@@ -3,12 +3,14 @@ package netview
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
 )
@@ -127,5 +129,27 @@ func TestSharedAddress(t *testing.T) {
 		if got := v.Addresses(); len(got) != 1 || got[0].Standby != (endpoints != nil) || len(got[0].Others) != len(endpoints) {
 			t.Errorf("with the endpoints %v: %+v", endpoints, got)
 		}
+	}
+}
+
+// TestBalancerAffectsOnlyWhatItWasGiven has a tenant who adds the API's port to a Service, and then deletes the Service behind a
+// finalizer. The port, the other family and finally the address may be another's.
+func TestBalancerAffectsOnlyWhatItWasGiven(t *testing.T) {
+	v := balanced(t, "")
+	v.SetMachineAddresses([]svcproxy.Address{{IP: netip.MustParseAddr("192.168.1.1")}, {IP: netip.MustParseAddr("fd00::1")}})
+	s := parse[corev1.Service](t, `{metadata: {namespace: demo, name: web}, spec: {type: LoadBalancer, clusterIP: 10.96.0.5,
+loadBalancerSourceRanges: [192.0.2.0/24], ports: [{port: 81, protocol: TCP}, {port: 6443, protocol: TCP}]},
+status: {loadBalancer: {ingress: [{ip: 10.0.0.1, ports: [{port: 81, protocol: TCP}]}]}}}`)
+	v.Put(s)
+	b := v.Balancers()[0]
+	if got, want := fmt.Sprint(b.Addresses, b.Ports), "[10.0.0.1 192.168.1.1] [{6 81 81 []}]"; got != want {
+		t.Errorf("the source ranges apply at %s, want %s", got, want)
+	}
+	s = s.DeepCopy()
+	s.DeletionTimestamp = new(metav1.Now())
+	v.Put(s)
+	served := v.rules.service(s)
+	if got := slices.Concat(v.Balancers()[0].Addresses, served.BalancerIPs, served.SecondaryBalancerIPs); len(got) > 0 {
+		t.Errorf("the deleted Service still has %v", got)
 	}
 }

@@ -75,7 +75,7 @@ var table = newIndex(
 	}},
 	Kind{Resource: "services", New: empty[corev1.Service], Fields: withAddressFields(
 		"metadata.name", "metadata.namespace", "metadata.uid", "metadata.creationTimestamp",
-		"metadata.labels", "spec", "status.loadBalancer",
+		"metadata.deletionTimestamp", "metadata.labels", "spec", "status.loadBalancer",
 		"metadata.annotations["+corev1.AnnotationLoadBalancerSourceRangesKey+"]",
 		"metadata.annotations["+podspec.DNSAliases+"]", "metadata.annotations["+projects.NamesAnnotation+"]",
 	)},

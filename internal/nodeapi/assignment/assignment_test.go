@@ -134,6 +134,14 @@ func TestChangesOfFieldsThatAreNotSent(t *testing.T) {
 	}
 }
 
+func TestDeletionOfAServiceIsSent(t *testing.T) {
+	s := &corev1.Service{ObjectMeta: meta("web")}
+	s.DeletionTimestamp = new(metav1.Now())
+	if received(t, s).DeletionTimestamp == nil {
+		t.Error("the node would go on serving the addresses of a deleted Service")
+	}
+}
+
 func TestMalformedRecord(t *testing.T) {
 	r := record(t, node("n2"))
 	r.SetBytes([]byte{0xff, 0xff})
