@@ -4,10 +4,14 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/network/link"
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // TestLostRoutesAreReported does what network managers do: they delete the routes of other programs, and reconnect links.
@@ -69,4 +73,37 @@ func TestAddressComesBack(t *testing.T) {
 	if !slices.Equal(after, before) {
 		t.Errorf("the routes were\n%v\nand are\n%v", before, after)
 	}
+}
+
+// A firewall that loads its rules one by one must not delay the repair of Wherry's rules.
+func TestWatchKeepsUpWithAFirewall(t *testing.T) {
+	l := newLab(t)
+	ns := l.host("h1", "10.0.0.1/24")
+	n := l.node(ns)
+	l.apply(n, config(1, 2))
+	var noticed atomic.Bool
+	var watching sync.WaitGroup
+	t.Cleanup(watching.Wait)
+	watching.Go(func() {
+		if err := n.Watch(t.Context(), func() { noticed.Store(true) }); err != nil {
+			t.Error(err)
+		}
+	})
+	l.script(ns, "nft add table ip other; nft add chain ip other bans")
+	testkit.Eventually(t, time.Minute, func() error {
+		l.script(ns, "nft add rule ip other bans drop")
+		if !noticed.Load() {
+			return errors.New("the watch has not begun")
+		}
+		return nil
+	})
+	const chain = " chain ip " + tableName + " from-pods"
+	l.script(ns, "for i in $(seq 250); do nft add rule ip other bans drop; done; nft flush"+chain)
+	testkit.Eventually(t, time.Minute, func() error {
+		l.apply(n, config(1, 2))
+		if !strings.Contains(l.script(ns, "nft list"+chain), "drop") {
+			return errors.New("the rules are not repaired")
+		}
+		return nil
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mdlayher/netlink"
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -142,28 +143,35 @@ func (c *Conn) Watch(ctx context.Context, changed func(), tables ...TableID) err
 	}
 	stop := context.AfterFunc(ctx, func() { _ = sock.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
+	// Only the calls rest. If the reader did, the changes of a firewall would queue up before a change of Wherry's tables.
+	pending := wake.New()
+	group, receiving := errgroup.WithContext(ctx)
+	group.Go(func() error { return c.watched.receive(ctx, sock, tables, pending) })
+	for wake.Wait(receiving, pending, nil) {
+		changed()
+		wake.Sleep(receiving, rest)
+	}
+	return group.Wait()
+}
+
+// receive records and signals the changes of the tables until ctx ends.
+func (w *watched) receive(ctx context.Context, sock *netlink.Conn, tables []TableID, changed wake.Signal) error {
 	for {
 		messages, err := sock.Receive()
 		switch {
 		case ctx.Err() != nil:
 			return nil
 		case errors.Is(err, syscall.ENOBUFS): // changes were lost
-			c.watched.lost(tables)
-			changed()
+			w.lost(tables)
+			changed.Send()
 			continue
 		case err != nil:
 			return fmt.Errorf("wait for changes of nftables: %w", err)
 		}
-		modified := false
 		for _, m := range messages {
-			modified = c.watched.see(m, tables) || modified
-		}
-		if !modified {
-			continue
-		}
-		changed()
-		if !wake.Sleep(ctx, rest) {
-			return nil
+			if w.see(m, tables) {
+				changed.Send()
+			}
 		}
 	}
 }
