@@ -72,6 +72,9 @@ func (c sysctls) switchForwarding(f nft.Family, k kernelState, from, to string) 
 	for _, name := range c.forwardingOf(f, k).links {
 		list = append(list, linkForwarding(f, name))
 	}
+	if !c.isSet(machineForwarding(f, from)) {
+		return nil // Docker starts at the same time as noded, and writes its 1 only once
+	}
 	return c.links.SetSysctls(append(list, conf4("all", "accept_redirects", "0"))...)
 }
 
