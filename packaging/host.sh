@@ -49,6 +49,20 @@ deactivate() {
 	rmdir /run/wherry /sys/fs/cgroup/*/system.slice/noded.service 2>/dev/null || true
 }
 
+# close_ports RECORD closes the ports that `wherry cluster create` or `join` has opened in firewalld.
+close_ports() {
+	[ -e "$1" ] || return 0
+	sed s/--add-port/--remove-port/g "$1" | while read -r args; do
+		# shellcheck disable=SC2086 # several arguments
+		if firewall-cmd --state >/dev/null 2>&1; then
+			firewall-cmd --quiet $args && firewall-cmd --quiet --permanent $args
+		else
+			firewall-offline-cmd --quiet $args
+		fi || echo "wherry: to close the member's ports, run: firewall-cmd --permanent $args" >&2
+	done
+	rm "$1"
+}
+
 # purge NODED removes images, logs, the node's identity and the files that Wherry wrote to
 # /etc/wherry. It keeps the cluster's state and the data of claims, with the settings that
 # are needed to use them again, and says where they are.
@@ -58,6 +72,7 @@ purge() {
 		"$1" clean --data --podshim /bin/false --podrun /bin/false >/dev/null
 		rmdir "$(setting noded log-dir /var/log/pods)" 2>/dev/null || true
 	fi
+	close_ports /etc/wherry/firewalld-ports
 	rm -f /etc/wherry/admin.kubeconfig # controld writes it again from the state
 	if [ -n "$(ls -A "$(state_dir)" 2>/dev/null)" ]; then
 		echo "wherry: kept the cluster's state in $(state_dir), and its settings in /etc/wherry/controld.yaml"

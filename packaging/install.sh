@@ -123,6 +123,7 @@ uninstall_all() {
 		echo "kept the data: /var/lib/wherry /etc/wherry /var/log/pods; PURGE=1 removes them too"
 		return
 	fi
+	close_ports /etc/wherry/firewalld-ports
 	for dir in /var/lib/wherry /etc/wherry /var/log/pods; do
 		[[ -d $dir ]] || continue
 		claims_in "$dir" | sed 's/^/removing the data of a claim for good: /'

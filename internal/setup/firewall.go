@@ -2,17 +2,27 @@ package setup
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/setup/doctor"
 )
+
+// openedPorts has firewall-cmd's arguments for the ports that Wherry has opened, a line for each call. A purge closes these ports,
+// and removes the file: see packaging/host.sh.
+const openedPorts = "/etc/wherry/firewalld-ports"
 
 // openFirewalld lets other machines reach a new member. Ports that an administrator restricts, or closes later, stay so.
 func (j *job) openFirewalld(ctx context.Context) {
 	ports := j.host.FirewalldLacks(j.plan.Member.Ports)
-	if len(ports) == 0 || j.member.joined() || slices.Contains(j.Skip, doctor.Firewall) {
+	record := j.host.read(openedPorts)
+	closedLater := j.member.joined() && record != ""
+	if len(ports) == 0 || closedLater || slices.Contains(j.Skip, doctor.Firewall) {
 		return
 	}
 	args := j.zoneFlag(ctx)
@@ -29,6 +39,11 @@ func (j *job) openFirewalld(ctx context.Context) {
 		return
 	}
 	fmt.Fprintf(j.Out, "opened the member's ports: %s --permanent\n", command)
+	file := j.host.path(openedPorts)
+	record += strings.Join(args, " ") + "\n"
+	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), atomicfile.Write(file, []byte(record), 0o644)); err != nil {
+		fmt.Fprintf(j.Warnings, "warning: a purge will not close these ports: %v\n", err)
+	}
 }
 
 // zoneFlag selects firewalld's zone of the advertised address. It returns nil for the default zone.

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -63,6 +65,28 @@ func TestNewMemberOpensFirewalld(t *testing.T) {
 				want = []string{tt.opened, tt.opened + " --permanent"}
 			}
 			wantEqual(t, "the changes to firewalld", got, want)
+			if tt.opened == "" {
+				return
+			}
+			closed := strings.NewReplacer("--add", "--remove", "GRPC", grpcPort).Replace(tt.opened)
+			wantEqual(t, "the purge", closePorts(m, true), fmt.Sprintf("--quiet %s\n--quiet --permanent %[1]s\n", closed))
+			wantEqual(t, "a second purge", closePorts(m, true), "")
+			must(t, m.run(o))
+			wantEqual(t, "the changes after the member's return", got, slices.Concat(want, want))
+			wantEqual(t, "the purge with firewalld stopped", closePorts(m, false), "offline --quiet "+closed+"\n")
 		})
 	}
+}
+
+// closePorts runs that step of the package's purge, and returns its calls to firewalld.
+func closePorts(m *machine, running bool) string {
+	m.t.Helper()
+	const script = `. ../../packaging/host.sh
+		running=$2
+		firewall-cmd() { $running && echo "$@"; }
+		firewall-offline-cmd() { echo offline "$@"; }
+		close_ports "$1"`
+	out, err := exec.CommandContext(m.t.Context(), "bash", "-ec", script, "bash", m.path(openedPorts), fmt.Sprint(running)).Output()
+	must(m.t, err)
+	return string(out)
 }
