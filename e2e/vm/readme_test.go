@@ -52,6 +52,11 @@ func TestREADME(t *testing.T) {
 			m.is("flags owner", "nft list table inet firewalld")
 		}
 	}
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(n1.try("sysctl net.ipv4.ip_forward; ip route; docker ps -a; nft list ruleset; journalctl -u docker -u firewalld -n 60"))
+		}
+	})
 	awaitServices()
 	c1.run("mkdir gitea && echo '" + giteaYAML + "' >gitea/compose.yaml")
 	curl := typeReadme(c1, n1)
@@ -87,7 +92,8 @@ func TestREADME(t *testing.T) {
 	reach.Check(t)
 
 	t.Log("one firewalld reloads, and the other starts as if it were new")
-	c1.run("firewall-cmd --reload")
+	// A slow machine reloads for longer than the command waits.
+	c1.run("firewall-cmd --reload || until firewall-cmd --state; do sleep 1; done")
 	n1.run("systemctl stop firewalld && rm /etc/firewalld/policies/wherry-* && systemctl start firewalld")
 	awaitServices()
 	reach.Check(t)
@@ -95,6 +101,11 @@ func TestREADME(t *testing.T) {
 		m.is("no problems", "wherry doctor")
 	}
 	t.Log(c1.try("wherry status"))
+
+	c1.run("apt-get purge -y wherry")
+	if ports := c1.run("firewall-cmd --list-ports && firewall-cmd --permanent --list-ports"); ports != "" {
+		t.Errorf("a purge leaves the ports %q open", ports)
+	}
 }
 
 // typeReadme types the commands for c1 and n1, with the real address and token. It returns the command for the user's computer.
@@ -115,6 +126,9 @@ func typeReadme(c1, n1 *machine) (last string) {
 		}
 		if joinLine.MatchString(last) {
 			c1.run("wherry image import images.tar")
+			// The pods must stay on their machines, however long a boot takes.
+			c1.run(`wherry -n kube-system patch configmap wherry -p 'data: {default-unreachable-toleration-seconds: "86400", ` +
+				`default-not-ready-toleration-seconds: "86400"}'`)
 		}
 	}
 	c1.run("wherry rollout status deployment web --timeout=9m")
