@@ -185,6 +185,10 @@ func TestUnknownFirewalls(t *testing.T) {
 		{"remedied", "inet own", "forward", "policy drop; mark and 0x2000 != 0 accept;", ""},
 		{"another mark", "inet own", "forward", "policy drop; mark and 0x4000 != 0 accept;", "inet own c"},
 		{"remedy too late", "inet own", "forward", "goto deny; mark and 0x2000 != 0 accept;", "inet own c"},
+		{"original address", "inet own", "forward", "ct original ip daddr 192.0.2.1 drop;", ""},
+		{"original address, then all", "inet own", "forward", "ct original ip daddr 192.0.2.1 accept; log drop;", "by default"},
+		{"higher marks", "inet own", "forward", "mark > 0x100000 drop;", ""},
+		{"sets a mark", "inet own", "forward", "ct mark set 0;", ""},
 		{"unused family", "ip6 own", "forward", "policy drop;", ""},
 		{"firewalld is dead", "inet firewalld", "forward", "reject;", "restart firewalld"},
 	} {

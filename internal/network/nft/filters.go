@@ -67,7 +67,7 @@ func (c *Conn) Drops(ctx context.Context, f Filter, mark uint32) (bool, error) {
 
 // follow returns a chain's verdict. The kernel refuses loops of jumps.
 func (c *Conn) follow(table *nftables.Table, chain string, mark uint32) (expr.VerdictKind, error) {
-	rules, err := c.conn.GetRules(table, &nftables.Chain{Name: chain})
+	rules, err := c.foreignRules(&nftables.Chain{Table: table, Name: chain})
 	if err != nil {
 		return 0, err
 	}
@@ -104,7 +104,8 @@ func verdictFor(rule []expr.Any, mark uint32) expr.Verdict {
 				register[i] = register[i]&e.Mask[i] ^ e.Xor[i]
 			}
 		case *expr.Cmp:
-			if register == nil || slices.Equal(register, e.Data) != (e.Op == expr.CmpOpEq) {
+			byOrder := e.Op != expr.CmpOpEq && e.Op != expr.CmpOpNeq
+			if register == nil || byOrder || slices.Equal(register, e.Data) != (e.Op == expr.CmpOpEq) {
 				return noMatch
 			}
 		case *expr.Reject:

@@ -102,7 +102,7 @@ func (c *Conn) find(at ForeignChain, comment string) (ch *nftables.Chain, own []
 		return nil, nil, nil
 	}
 	ch = chains[i]
-	rules, err := c.conn.GetRules(ch.Table, ch)
+	rules, err := c.foreignRules(ch)
 	if err != nil {
 		return nil, nil, err
 	}
