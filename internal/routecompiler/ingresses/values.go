@@ -11,12 +11,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 	"unicode"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/settings"
 )
@@ -36,11 +36,9 @@ func text(to *string, v string) error {
 	return nil
 }
 
-var tokenSyntax = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("^[-!#$%&'*+.^_`|~0-9A-Za-z]{1,256}$") })
-
 // token reads the name of a header, cookie or method.
 func token(to *string, v string) error {
-	if !tokenSyntax().MatchString(v) {
+	if !routes.IsToken(v) {
 		return errors.New("must be a name without spaces or separators")
 	}
 	*to = v
@@ -210,7 +208,7 @@ func readAuthURL(o *options, v string) error {
 
 func readResponseHeaders(o *options, v string) error {
 	o.external.ResponseHeaders = items(v)
-	invalid := func(name string) bool { return !tokenSyntax().MatchString(name) }
+	invalid := func(name string) bool { return !routes.IsToken(name) }
 	if len(o.external.ResponseHeaders) > maxHeaders || slices.ContainsFunc(o.external.ResponseHeaders, invalid) {
 		o.external.ResponseHeaders = nil
 		return fmt.Errorf("must be up to %d names of headers, separated by commas", maxHeaders)

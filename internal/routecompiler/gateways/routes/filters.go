@@ -5,12 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"unicode"
 
+	"golang.org/x/net/http/httpguts"
 	"k8s.io/utils/ptr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -37,11 +36,13 @@ type Auth struct {
 	RequestHeaders, ResponseHeaders []string
 }
 
-// Counted repetitions are slow to compile, and `wherry` links this package.
-var (
-	token    = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("^[-!#$%&'*+.^_`|~0-9A-Za-z]{1,256}$") })
-	hostname = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[-.a-z0-9]{0,253}$`) })
-)
+// IsToken reports whether text can be the name of a header, a cookie or a method: a token of RFC 9110, of at most 256 bytes.
+func IsToken(text string) bool { return len(text) <= 256 && httpguts.ValidHeaderFieldName(text) }
+
+// isHostname reports whether text has only the characters of a host name. It may be empty.
+func isHostname(text string) bool {
+	return len(text) <= routing.MaxName && strings.Trim(text, "-.0123456789abcdefghijklmnopqrstuvwxyz") == ""
+}
 
 func httpFilters(list []gatewayv1.GRPCRouteFilter) (out []gatewayv1.HTTPRouteFilter) {
 	for _, f := range list {
@@ -120,7 +121,7 @@ func (p *parser) headerChanges(f *gatewayv1.HTTPHeaderFilter, request bool) (*ro
 	usable := func(name, value string, set bool) bool {
 		addsOrRemovesHost := request && name == "Host" && !set // a request has exactly one
 		switch {
-		case !token().MatchString(name) || strings.ContainsFunc(value, isControl):
+		case !IsToken(name) || strings.ContainsFunc(value, isControl):
 			err = fmt.Errorf("has an invalid name or value in the header %.80q", name)
 		case routing.IsFraming(name) || addsOrRemovesHost:
 			p.notice("%s: the header %s is managed by the ingress, so its change is ignored; remove it from the filter", p.field, name)
@@ -152,7 +153,7 @@ func urlChange(r *Rule, host *gatewayv1.PreciseHostname, path *gatewayv1.HTTPPat
 	c := &routing.URLChange{Hostname: string(ptr.Deref(host, ""))}
 	var text string
 	switch {
-	case !hostname().MatchString(c.Hostname):
+	case !isHostname(c.Hostname):
 		return nil, fmt.Errorf("has the invalid hostname %.80q", c.Hostname)
 	case path == nil:
 		return c, nil
@@ -203,7 +204,7 @@ func texts[T ~string](list []T) (out []string) {
 
 func checkTokens(lists ...[]string) error {
 	for _, name := range slices.Concat(lists...) {
-		if !token().MatchString(name) {
+		if !IsToken(name) {
 			return fmt.Errorf("has the invalid name %.80q", name)
 		}
 	}

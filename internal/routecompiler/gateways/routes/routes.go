@@ -311,7 +311,7 @@ func (p *parser) affinity(s *gatewayv1.SessionPersistence) (*routing.Affinity, e
 	}
 	sum := sha256.Sum256([]byte(p.id + p.field))
 	a := &routing.Affinity{Cookie: ptr.Deref(s.SessionName, fmt.Sprintf("INGRESSCOOKIE-%x", sum[:6])), Path: "/"}
-	if !token().MatchString(a.Cookie) {
+	if !IsToken(a.Cookie) {
 		return nil, errors.New("sessionPersistence.sessionName is not the name of a cookie")
 	}
 	if c := s.CookieConfig; c != nil && ptr.Deref(c.LifetimeType, "") == gatewayv1.PermanentCookieLifetimeType {
