@@ -40,9 +40,9 @@ func parsePolicy(o *object, r *report) *protections.Policy {
 		return nil
 	}
 	switch rules := policyRules(o); {
-	case mentions(rules, `.lua "lua`), abortsRequests(o): // these may refuse anybody, in a policy of any kind
 	case known >= 0:
 		return protections.Kinds[known].Parse(o.Namespace, o.Name, o.Content)
+	case mentions(rules, `.lua "lua`), abortsRequests(o): // these may refuse anybody
 	case len(guardsIn("", rules)) == 0 && !mentions(o.Kind, "auth access security plugin"):
 		r.add(NotChecked, o, "would have no effect on its routes; see yourself whether it refuses requests")
 		return nil
