@@ -36,7 +36,8 @@ func PlanTakeoverClaims(snap *store.Snapshot, here, lost []LocalNode, revived ui
 		if hasNode(here, r.Primary) && hasNode(lost, r.Secondary) && r.PrimaryHasAllWrites() {
 			outcome = fmt.Sprintf("continues here; any writes that node %s has accepted alone since the last contact are lost", r.Secondary)
 			r.Record = r.TakenOver(revived)
-			change, err := putVolume(snap, claims.WithReplication(v, r))
+			rewound, _ := claims.Rewound(v) // a replicated volume gets no hold
+			change, err := putVolume(snap, claims.WithReplication(rewound, r))
 			if err != nil {
 				return plan, err
 			}

@@ -22,7 +22,7 @@ func TestTakeoverClaims(t *testing.T) {
 		promoteHere = "wherry -n shop volume promote data here --accept-loss"
 	)
 	codec := api.NewCodec(kinds.Table(), 0)
-	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "data"}}
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "data", UID: "1"}}
 	for _, tt := range []struct {
 		name   string
 		record replicas.Record
@@ -38,6 +38,7 @@ func TestTakeoverClaims(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			v := claims.LocalVolume("v", claim, &storagev1.StorageClass{}, tt.record.Primary)
+			v = must(claims.Begin(v, tt.record.Primary, claims.Transfer{Kind: claims.Revert, Content: "old"}))
 			kind, _ := codec.Kinds().Of(v)
 			record := must(kind.Record(claims.WithReplication(v, claims.Replication{Record: tt.record})))
 			state := store.NewLocal(codec)
@@ -52,7 +53,11 @@ func TestTakeoverClaims(t *testing.T) {
 				return
 			}
 			must(state.Commit(t.Context(), store.Command{Changes: plan.Changes}))
-			r, _ := claims.ReplicationOf(must(store.Get[*corev1.PersistentVolume](state.Mem().Snapshot(), record.Key)))
+			v = must(store.Get[*corev1.PersistentVolume](state.Mem().Snapshot(), record.Key))
+			if claims.TransferOf(v).Active() {
+				t.Error("the revert continues, although it may have ended since the standby's last contact")
+			}
+			r, _ := claims.ReplicationOf(v)
 			if !r.Awaits("here") || r.Awaits("lost") || r.InSync || !r.Rejected {
 				t.Errorf("got the record %+v, want it to wait only for the primary, and to give up the other copy", r)
 			}
