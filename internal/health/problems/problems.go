@@ -87,6 +87,7 @@ func Find(snap *store.Snapshot, observed Observations, now time.Time) *Report {
 			f.Root().Critical = true
 		}
 	}
+	limitQuiet(s)
 	applySilence(s)
 	return s.Report
 }

@@ -16,6 +16,18 @@ import (
 // commas. On the ConfigMap of the settings, it applies to the members and to the cluster as a whole.
 const Silence = "wherry.dev/silence"
 
+// limitQuiet makes a problem of each quiet cause that has lasting consequences outside its namespace. A tenant can make its own trouble
+// look intended, or new, for any length of time.
+func limitQuiet(s *search) {
+	for _, f := range s.Findings {
+		root := f.Root()
+		foreign := root.Namespace != "" && root.Namespace != f.Namespace
+		if foreign && !f.Quiet && !s.recent(f.Since, 10*patience) { // the time that a pod has for its start
+			root.Quiet = false
+		}
+	}
+}
+
 // applySilence marks the problems that are silenced for everyone whom they affect.
 func applySilence(s *search) {
 	for _, f := range s.Findings {

@@ -55,6 +55,22 @@ func TestOneNamespaceCannotSilenceAnother(t *testing.T) {
 	}
 }
 
+// The Service of a workload without pods is quiet for good.
+func TestQuietCauseSilencesNoProblemOfOthers(t *testing.T) {
+	for since, want := range map[string]string{"11:59": "", "11:00": "service eve/hook"} {
+		r := broken(t, patchOf(`{
+			idle: {kind: DaemonSet, metadata: {name: idle, namespace: eve}, spec: {template: {metadata: {labels: {app: hook}}}}},
+			server: {kind: Service, metadata: {name: hook, namespace: eve}, spec: {selector: {app: hook}}},
+			hook: {kind: ValidatingWebhookConfiguration, metadata: {name: w},
+				webhooks: [{name: w, clientConfig: {service: {namespace: eve, name: hook}}}]},
+			deployment: {status: {conditions: [{type: ReplicaFailure, status: "True", lastTransitionTime: "2030-01-01T`+since+`:00Z",
+				message: 'Internal error occurred: failed calling webhook "w": no endpoints'}]}}}`))
+		if got := loud(r, "shop"); got != want {
+			t.Errorf("pods are refused since %s: the problems are those of %q, want %q", since, got, want)
+		}
+	}
+}
+
 func TestLimitKeepsEveryNamespace(t *testing.T) {
 	r := &Report{}
 	for _, namespace := range []string{"eve", "eve", "eve", "shop"} {
