@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -14,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // endpoints formats an Endpoints object as "address … [address not ready
@@ -104,6 +106,47 @@ func TestEndpointsObjects(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+// The next pod with the address may be of another namespace, and a tenant's Ingress would then lead there without its login.
+func TestServiceKeepsNoFormerAddress(t *testing.T) {
+	for _, tt := range []struct {
+		name   string
+		freeze func(*cluster)
+	}{
+		{"a finalizer holds the Service", func(c *cluster) { c.delete("services", "default", "web") }},
+		{"its selector is removed", func(c *cluster) {
+			change(c, "services", "default", "web", func(s *corev1.Service) { s.Spec.Selector = nil })
+		}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				c := newCluster(t, nil)
+				want := func(n int) {
+					t.Helper()
+					time.Sleep(time.Minute)
+					got := 0
+					for _, s := range list[*discoveryv1.EndpointSlice](c, "endpointslices.discovery.k8s.io", "default") {
+						if s.Labels[discoveryv1.LabelServiceName] == "web" {
+							got += len(s.Endpoints)
+						}
+					}
+					if got != n {
+						t.Fatalf("the Service has %d endpoints, want %d", got, n)
+					}
+				}
+				c.node("n1")
+				c.make(&corev1.Service{}, `{metadata: {name: web, namespace: default, finalizers: [example.com/hold]},
+					spec: {selector: {app: web}, ports: [{port: 80}]}}`)
+				c.make(&corev1.Pod{}, `{metadata: {name: web, namespace: default, labels: {app: web}},
+					spec: {containers: [{name: c, image: web}]}}`)
+				want(1)
+				tt.freeze(c)
+				c.delete("pods", "default", "web")
+				want(0)
+			})
+		})
+	}
 }
 
 // TestMirroredEndpoints checks that manually written Endpoints of a Service

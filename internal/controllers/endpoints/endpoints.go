@@ -107,9 +107,6 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	} else if err != nil {
 		return 0, err
 	}
-	if svc.DeletionTimestamp != nil {
-		return 0, nil
-	}
 	have, err := slicesOf(s, key, managedBy)
 	if err != nil {
 		return 0, err
@@ -133,6 +130,11 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		}
 	}
 	p := plan(svc, groups, have)
+	// The garbage collector may be deleting the slices. The remaining slices still follow the pods, because a finalizer can hold the
+	// Service until their addresses belong to other namespaces.
+	if svc.DeletionTimestamp != nil {
+		p.create = nil
+	}
 	p.annotate(triggerTime(svc, pods, have))
 	return 0, write(ctx, c.w, svc, corev1.SchemeGroupVersion.WithKind("Service"), labelsOf(svc), p)
 }

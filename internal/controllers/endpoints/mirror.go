@@ -46,7 +46,7 @@ func Mirror(w reconcile.Writer) reconcile.Controller {
 			labels[discoveryv1.LabelServiceName] = of.Name
 			labels[discoveryv1.LabelManagedBy] = mirroredBy
 			return 0, write(ctx, w, of, corev1.SchemeGroupVersion.WithKind("Endpoints"), labels,
-				distribute(copied(of.DeepCopy().Subsets), labels, have))
+				distribute(copied(manualSubsets(of)), labels, have))
 		},
 	}
 }
@@ -59,6 +59,21 @@ func mirrors(s *store.Snapshot, of *corev1.Endpoints) bool {
 	}
 	svc, err := store.Get[*corev1.Service](s, api.Key{Resource: "services", Namespace: of.Namespace, Name: of.Name})
 	return err == nil && len(svc.Spec.Selector) == 0
+}
+
+// manualSubsets returns a copy of the subsets, without the pods that remain from a removed selector. Nothing updates their addresses,
+// which pass to the pods of other namespaces.
+func manualSubsets(of *corev1.Endpoints) []corev1.EndpointSubset {
+	subsets := of.DeepCopy().Subsets
+	if of.Labels[objectManagedBy] != objectManager {
+		return subsets
+	}
+	wasSelected := func(a corev1.EndpointAddress) bool { return a.TargetRef != nil && a.TargetRef.Kind == "Pod" }
+	for i, s := range subsets {
+		subsets[i].Addresses = slices.DeleteFunc(s.Addresses, wasSelected)
+		subsets[i].NotReadyAddresses = slices.DeleteFunc(s.NotReadyAddresses, wasSelected)
+	}
+	return subsets
 }
 
 // copied returns the addresses of an Endpoints object, grouped for slices.

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -91,7 +93,26 @@ func podBackend(snap *store.Snapshot, namespace, name, port string) (api.Backend
 	if p.Spec.NodeName == "" || p.Status.PodIP == "" {
 		return api.Backend{}, apierr.Unavailable("pod %q has no address yet", name)
 	}
+	if hasEnded(p) {
+		return api.Backend{}, errPodState(p, "POD_ENDED", "pod %q has ended, so it has no address", name)
+	}
 	return reachable(p.Spec.NodeName, p.Status.PodIP, port)
+}
+
+// hasEnded reports whether the address in a pod's status may have passed to a pod of another namespace. No NetworkPolicy would stop
+// a connection to it, which comes from the node. Without a grace period, only a finalizer holds the object.
+func hasEnded(p *corev1.Pod) bool {
+	return podstate.Done(p) || ptr.Equal(p.DeletionGracePeriodSeconds, new(int64(0)))
+}
+
+// isStale reports whether an endpoint names a pod that no longer has its first address.
+func isStale(snap *store.Snapshot, namespace string, e discoveryv1.Endpoint) bool {
+	ref := e.TargetRef
+	if ref == nil || ref.Kind != "Pod" {
+		return false
+	}
+	p, exists := snap.Lookup(api.Key{Resource: "pods", Namespace: cmp.Or(ref.Namespace, namespace), Name: ref.Name}).(*corev1.Pod)
+	return !exists || hasEnded(p) || !slices.Contains(podstate.Addresses(p), e.Addresses[0])
 }
 
 // nodeBackend returns noded itself, or another port of the node's address.
@@ -193,7 +214,7 @@ func endpointsOf(snap *store.Snapshot, svc *corev1.Service, port string) ([]api.
 				continue
 			}
 			for _, e := range slice.Endpoints {
-				if !ptr.Deref(e.Conditions.Ready, true) || len(e.Addresses) == 0 {
+				if !ptr.Deref(e.Conditions.Ready, true) || len(e.Addresses) == 0 || isStale(snap, svc.Namespace, e) {
 					continue
 				}
 				b := api.Backend{Address: net.JoinHostPort(e.Addresses[0], strconv.Itoa(int(*p.Port)))}

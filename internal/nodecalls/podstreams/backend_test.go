@@ -127,6 +127,45 @@ func TestBackend(t *testing.T) {
 	}
 }
 
+// A node gives the address of a pod that has ended to the next pod, of any namespace. No NetworkPolicy stops a connection from the node.
+func TestProxyReachesNoFormerAddress(t *testing.T) {
+	const address = "10.244.0.1"
+	for _, tt := range []struct {
+		name    string
+		change  func(*corev1.Pod)
+		reaches bool
+	}{
+		{"the pod runs", func(*corev1.Pod) {}, true},
+		{"it has ended", func(p *corev1.Pod) { p.Status.Phase = corev1.PodSucceeded }, false},
+		{"only a finalizer holds it", func(p *corev1.Pod) { p.DeletionGracePeriodSeconds = new(int64(0)) }, false},
+		{"it is gone", func(p *corev1.Pod) { p.Name = "other" }, false},
+		{"it has another address", func(p *corev1.Pod) { p.Status.PodIP = "10.244.0.2" }, false},
+	} {
+		s, put := newStore(t)
+		meta := metav1.ObjectMeta{Namespace: "d", Name: "web", Labels: map[string]string{discoveryv1.LabelServiceName: "web"}}
+		pod := &corev1.Pod{ObjectMeta: meta, Spec: corev1.PodSpec{NodeName: "n1"}, Status: corev1.PodStatus{PodIP: address}}
+		tt.change(pod)
+		put(pod)
+		put(&corev1.Service{ObjectMeta: meta})
+		put(&discoveryv1.EndpointSlice{
+			ObjectMeta: meta,
+			Ports:      []discoveryv1.EndpointPort{{Port: new(int32(80))}},
+			Endpoints: []discoveryv1.Endpoint{{
+				Addresses: []string{address},
+				NodeName:  new("n1"),
+				TargetRef: &corev1.ObjectReference{Kind: "Pod", Namespace: "d", Name: "web"},
+			}},
+		})
+		streams := &podstreams.Streams{Store: s, Nodes: oneNode{}}
+		for _, resource := range []string{"pods", "services"} {
+			b, err := streams.Backend(t.Context(), resource, "d", "web", "")
+			if got := err == nil && b.Address == address+":80"; got != tt.reaches {
+				t.Errorf("%s: %s/proxy reaches the address: %v (%v), want %v", tt.name, resource, got, err, tt.reaches)
+			}
+		}
+	}
+}
+
 func TestConnectRefusals(t *testing.T) {
 	c := podsClient(t, func(verb, sub string) error {
 		return apierr.Forbidden("pods", "placed", errors.New("not on my boat"))
