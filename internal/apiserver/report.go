@@ -184,6 +184,16 @@ func ownedByNode(t corev1.PodConditionType) bool {
 // ReportPod stores the pod status that a node reports. It keeps the parts that
 // other components write: scheduling, disruption and readiness gates.
 func (d *Direct) ReportPod(ctx context.Context, namespace, name, uid string, status *corev1.PodStatus) error {
+	err := d.writePodStatus(ctx, namespace, name, uid, status)
+	if errors.Is(err, apierr.ErrTooLarge) && !apierr.IsForeign(err) {
+		// By filling the object, a user could otherwise keep an address in the status that passes to another namespace's pod.
+		brief := &corev1.PodStatus{Phase: status.Phase, QOSClass: status.QOSClass, Reason: "PodTooLarge"}
+		return d.writePodStatus(ctx, namespace, name, uid, brief)
+	}
+	return err
+}
+
+func (d *Direct) writePodStatus(ctx context.Context, namespace, name, uid string, status *corev1.PodStatus) error {
 	t := api.Target{Version: "v1", Resource: "pods", Namespace: namespace, Name: name, Subresource: "status"}
 	k, err := d.s.authorizedKind(d.user, t, "update")
 	if err != nil {

@@ -101,14 +101,15 @@ func ofSlice(manager string) func(store.Event, *store.Snapshot) []reconcile.Key 
 }
 
 func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
-	svc, err := store.Get[*corev1.Service](s, api.Key{Resource: "services", Namespace: key.Namespace, Name: key.Name})
-	if errors.Is(err, apierr.ErrNotFound) {
-		return 0, nil // the garbage collector deletes its slices
-	} else if err != nil {
-		return 0, err
-	}
 	have, err := slicesOf(s, key, managedBy)
 	if err != nil {
+		return 0, err
+	}
+	kind := corev1.SchemeGroupVersion.WithKind("Service")
+	svc, err := store.Get[*corev1.Service](s, api.Key{Resource: "services", Namespace: key.Namespace, Name: key.Name})
+	if errors.Is(err, apierr.ErrNotFound) { // the next Service of this name would inherit the addresses in orphaned slices
+		return 0, write(ctx, c.w, nil, kind, nil, actions{remove: have})
+	} else if err != nil {
 		return 0, err
 	}
 	var pods []*corev1.Pod
@@ -136,7 +137,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		p.create = nil
 	}
 	p.annotate(triggerTime(svc, pods, have))
-	return 0, write(ctx, c.w, svc, corev1.SchemeGroupVersion.WithKind("Service"), labelsOf(svc), p)
+	return 0, write(ctx, c.w, svc, kind, labelsOf(svc), p)
 }
 
 // slicesOf returns the slices of a Service that one manager manages.
@@ -200,6 +201,9 @@ func write(
 	}
 	for _, s := range p.update {
 		_, err := w.Update(ctx, s)
+		if errors.Is(err, apierr.ErrTooLarge) { // the slice would keep its old addresses
+			p.remove = append(p.remove, s)
+		}
 		failed = errors.Join(failed, err)
 	}
 	for _, s := range p.remove {

@@ -179,7 +179,15 @@ func (c *controller) update(ctx context.Context, svc *corev1.Service, r result) 
 		next := svc.DeepCopy()
 		next.Status.LoadBalancer.Ingress = ingress
 		next.Status.Conditions = status.Conditions
-		if _, err := c.write.UpdateStatus(ctx, next); err != nil {
+		_, err := c.write.UpdateStatus(ctx, next)
+		if errors.Is(err, apierr.ErrTooLarge) { // the old status would hold addresses and ports that the plan gives to others
+			next = svc.DeepCopy()
+			next.Status = corev1.ServiceStatus{}
+			_, err = c.write.UpdateStatus(ctx, next)
+			moved = false
+			r = result{problems: []string{"the Service is too large for its status: remove labels, annotations or ports"}}
+		}
+		if err != nil {
 			return err
 		}
 	}
