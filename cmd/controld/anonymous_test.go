@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -15,8 +16,10 @@ import (
 	"testing"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
@@ -85,7 +88,7 @@ func (a anonymous) sendGRPC(ctx context.Context, method string, body []byte) err
 	}
 	raw := &emptypb.Empty{}
 	raw.ProtoReflect().SetUnknown(body)
-	if err := stream.SendMsg(raw); err != nil {
+	if err := stream.SendMsg(raw); err != nil && !errors.Is(err, io.EOF) { // RecvMsg returns the reason for an early end
 		return err
 	}
 	if err := stream.CloseSend(); err != nil {
@@ -177,4 +180,34 @@ func FuzzAnonymous(f *testing.F) {
 			}
 		})
 	})
+}
+
+// TestAnonymousCallsHoldLittleMemory has a client without credentials whose headers and messages stay in memory as long as its streams.
+func TestAnonymousCallsHoldLittleMemory(t *testing.T) {
+	h := newHost(t, "c1")
+	h.runInProcess(func(*memberconfig.Config) {})
+	client := newAnonymous(t, h)
+	check := func(header int) error {
+		return client.send(t.Context(), "/grpc.health.v1.Health/Check", "x", strings.Repeat("a", header), nil)
+	}
+	testkit.Eventually(t, patience, func() error { return check(129 << 10) }) // the longest token of a provider
+	if check(1<<20) == nil {
+		t.Error("a header of 1 MiB was accepted")
+	}
+
+	const watch = "/grpc.health.v1.Health/Watch"
+	ctx, closeStreams := context.WithCancel(t.Context())
+	defer closeStreams()
+	for i := range 32 {
+		if err := client.sendGRPC(ctx, watch, nil); err != nil {
+			t.Fatalf("watch %d: %v", i, err)
+		}
+	}
+	for _, method := range []string{watch, "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"} {
+		if err := client.send(ctx, method, "authorization", "Bearer wrong", nil); status.Code(err) != codes.ResourceExhausted {
+			t.Errorf("%s after 32 watches: got %v, want ResourceExhausted", method, err)
+		}
+	}
+	closeStreams()
+	testkit.Eventually(t, patience, func() error { return client.send(t.Context(), watch, "x", "", nil) })
 }

@@ -2,6 +2,7 @@ package kubeapi
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -36,11 +37,7 @@ func (f *Flight) Tap(ctx context.Context, _ *tap.Info) (context.Context, error) 
 		}
 	}
 	slow := time.AfterFunc(f.time/12, func() {
-		address := ""
-		if p, ok := peer.FromContext(ctx); ok {
-			address = p.Addr.String()
-		}
-		place := f.slow.reservation(api.User{Name: authn.Anonymous}, address)
+		place := f.slow.reservationByAddress(ctx)
 		if ctx.Err() != nil || place.take(1) != nil {
 			end()
 			return
@@ -49,6 +46,15 @@ func (f *Flight) Tap(ctx context.Context, _ *tap.Info) (context.Context, error) 
 		context.AfterFunc(ctx, place.leave)
 	})
 	return context.WithValue(ctx, arrivalKey{}, func() { there.Store(true); slow.Stop() }), nil
+}
+
+// reservationByAddress returns an empty reservation for a gRPC call whose user is not known.
+func (p *pool) reservationByAddress(ctx context.Context) *reservation {
+	address := ""
+	if client, ok := peer.FromContext(ctx); ok {
+		address = client.Addr.String()
+	}
+	return p.reservation(api.User{Name: authn.Anonymous}, address)
 }
 
 func arrived(ctx context.Context) {
@@ -64,8 +70,29 @@ func ArrivedUnary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next gr
 }
 
 // ArrivedStream is like ArrivedUnary, for streams. Streams are authenticated
-// before their first message is read.
+// before their first message is read, or else limited by OpenStreams.
 func ArrivedStream(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	arrived(s.Context())
 	return next(srv, s)
+}
+
+// openStreams bounds the streams without valid credentials. Each may hold a message of 4 MiB for as long as its client likes.
+const openStreams = 64
+
+// OpenStreams returns the interceptor that limits the streams of health and reflection, which need no credentials.
+func (f *Flight) OpenStreams(user func(context.Context) (api.User, error)) grpc.StreamServerInterceptor {
+	return func(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+		if !strings.HasPrefix(info.FullMethod, "/grpc.") {
+			return next(srv, s)
+		}
+		if u, err := user(s.Context()); err == nil && u.Has(authn.Authenticated) {
+			return next(srv, s)
+		}
+		place := f.open.reservationByAddress(s.Context())
+		if err := place.take(1); err != nil {
+			return err
+		}
+		defer place.leave()
+		return next(srv, s)
+	}
 }

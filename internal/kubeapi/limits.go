@@ -50,7 +50,7 @@ func (l Limits) orDefault() Limits {
 // bytes of request bodies over HTTPS. It divides both fairly between users. It
 // is safe for concurrent use.
 type Flight struct {
-	reads, writes, bodies, answers, slow *pool
+	reads, writes, bodies, answers, slow, open *pool
 
 	time time.Duration
 }
@@ -61,7 +61,7 @@ func NewFlight(l Limits) *Flight {
 	l = l.orDefault()
 	return &Flight{
 		reads: newPool(int64(l.Reads)), writes: newPool(int64(l.Writes)),
-		bodies: newPool(l.Bodies), answers: newPool(l.Answers), slow: newPool(slowMessages), time: l.Time,
+		bodies: newPool(l.Bodies), answers: newPool(l.Answers), slow: newPool(slowMessages), open: newPool(openStreams), time: l.Time,
 	}
 }
 
