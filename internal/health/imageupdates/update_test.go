@@ -3,6 +3,7 @@ package imageupdates
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,12 +14,14 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/autoupdate"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/manifests"
+	"github.com/wherry-project/wherry/internal/store"
 )
 
 // following returns a Deployment that has opted in, and names the first digest of app:1.
@@ -337,5 +340,26 @@ func TestNodeCannotConfirmItsOwnAnswer(t *testing.T) {
 		c.runOnLiar(victim)
 		c.pass(time.Hour)
 		c.expectImage("b/web", pinned("app:1"))
+	})
+}
+
+// TestHugeImageNameStopsNoOtherNamespace has a workload that fits into the store, although a record with its findings would not.
+func TestHugeImageNameStopsNoOtherNamespace(t *testing.T) {
+	inCluster(t, func(c *testCluster) {
+		c.fault = func(_ context.Context, repository string, _ [][]byte) *internalv1.RegistryFailure {
+			if repository == "r.test/app" {
+				return nil
+			}
+			return &internalv1.RegistryFailure{Message: "no such host: " + repository, Unavailable: true}
+		}
+		huge := following("a/huge")
+		registry := strings.Repeat("x", store.Limits{}.WithDefaults().CommandBytes/maxContainers-200) + ".test"
+		huge.Spec.Template.Spec.Containers = slices.Repeat([]corev1.Container{{Name: "main", Image: registry + "/app"}}, maxContainers)
+		c.put(huge)
+		c.setDaily("true")
+		c.push("app:1=2")
+		c.complete(following("b/web"))
+		c.pass(30 * time.Second)
+		c.expectImage("b/web", pinned("app:1=2"))
 	})
 }

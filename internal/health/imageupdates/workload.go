@@ -36,6 +36,9 @@ var resources = []string{deployments, statefulSets, daemonSets, cronJobs, jobs}
 const (
 	// maxContainers limits the containers of a workload that are checked, and so the size of its record.
 	maxContainers = 32
+	// maxImageBytes limits the name of an image, whose syntax allows a registry of any length. A record that is too large for the
+	// store would stop the checks and updates of all namespaces.
+	maxImageBytes = 1024
 	// maxCredentialBytes limits the pull secrets that a request carries.
 	maxCredentialBytes = 256 << 10
 )
@@ -125,6 +128,9 @@ type image struct {
 
 // parseImage returns false for an invalid name, and for a name that has only a digest.
 func parseImage(text string) (image, bool) {
+	if len(text) > maxImageBytes {
+		return image{}, false
+	}
 	named, err := reference.ParseNormalizedNamed(text)
 	if err != nil {
 		return image{}, false
