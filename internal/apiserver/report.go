@@ -1,6 +1,7 @@
 package apiserver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -185,12 +186,22 @@ func ownedByNode(t corev1.PodConditionType) bool {
 // other components write: scheduling, disruption and readiness gates.
 func (d *Direct) ReportPod(ctx context.Context, namespace, name, uid string, status *corev1.PodStatus) error {
 	err := d.writePodStatus(ctx, namespace, name, uid, status)
-	if errors.Is(err, apierr.ErrTooLarge) && !apierr.IsForeign(err) {
-		// By filling the object, a user could otherwise keep an address in the status that passes to another namespace's pod.
-		brief := &corev1.PodStatus{Phase: status.Phase, QOSClass: status.QOSClass, Reason: "PodTooLarge"}
+	// The old status must not stay in place of a status that can never be stored: its address passes to another namespace's pod.
+	writeBrief := func(reason string) error {
+		brief := &corev1.PodStatus{Phase: status.Phase, QOSClass: status.QOSClass, Reason: reason}
 		return d.writePodStatus(ctx, namespace, name, uid, brief)
 	}
-	return err
+	switch {
+	case apierr.IsForeign(err):
+		return err
+	case errors.Is(err, apierr.ErrTooLarge):
+		return writeBrief("PodTooLarge")
+	case errors.Is(err, apierr.ErrInvalid):
+		// An init container that runs again after a reboot contradicts only the old status. The node repeats its report.
+		return cmp.Or(writeBrief("InvalidStatus"), err)
+	default:
+		return err
+	}
 }
 
 func (d *Direct) writePodStatus(ctx context.Context, namespace, name, uid string, status *corev1.PodStatus) error {

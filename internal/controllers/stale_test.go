@@ -137,3 +137,31 @@ func TestFullServiceRegainsNoPort(t *testing.T) {
 		is(t, "addresses after the tenant has asked for the port", addresses(), 1)
 	})
 }
+
+// TestInvalidStatusPreservesNoAddress has a pod whose init container runs again after a reboot, which validation forbids. The
+// container can hang until the pod's former address has passed to another namespace.
+func TestInvalidStatusPreservesNoAddress(t *testing.T) {
+	withSmallStore(t, func(t *testing.T, c *cluster) {
+		node := c.register("n1")
+		pass(time.Second)
+		stored := func() *corev1.Pod { return must(get[*corev1.Pod](c, "pods", "default", "web")) }
+		report := func(s *corev1.PodStatus) error {
+			return node.ReportPod(t.Context(), "default", "web", string(stored().UID), s)
+		}
+		c.make(&corev1.Pod{}, `{metadata: {name: web, namespace: default}, spec: {nodeName: n1, restartPolicy: OnFailure,
+			initContainers: [{name: i, image: web}], containers: [{name: c, image: web}]}}`)
+		is(t, "error of the start", c.work(t.Context(), node, stored()), nil)
+		status := stored().Status.DeepCopy()
+		status.InitContainerStatuses = []corev1.ContainerStatus{{Name: "i"}}
+		status.InitContainerStatuses[0].State.Terminated = &corev1.ContainerStateTerminated{}
+		is(t, "error of the report before the reboot", report(status), nil)
+		is(t, "has an address before the reboot", stored().Status.PodIP != "", true)
+
+		status.PodIP = ""
+		status.PodIPs = nil
+		status.InitContainerStatuses[0].State = corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{}}
+		is(t, "the report after the reboot is invalid", errors.Is(report(status), apierr.ErrInvalid), true)
+		is(t, "address after the reboot", stored().Status.PodIP, "")
+		is(t, "error of the repeated report", report(status), nil)
+	})
+}
