@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -51,6 +52,9 @@ func (l Limits) orDefault() Limits {
 // is safe for concurrent use.
 type Flight struct {
 	reads, writes, bodies, answers, slow, open *pool
+	// anonymous replaces reads and writes for requests without credentials. One machine or tenant can have enough addresses to
+	// empty a pool.
+	anonymous *pool
 
 	time time.Duration
 }
@@ -60,7 +64,7 @@ type Flight struct {
 func NewFlight(l Limits) *Flight {
 	l = l.orDefault()
 	return &Flight{
-		reads: newPool(int64(l.Reads)), writes: newPool(int64(l.Writes)),
+		reads: newPool(int64(l.Reads)), writes: newPool(int64(l.Writes)), anonymous: newPool(int64(l.Reads)),
 		bodies: newPool(l.Bodies), answers: newPool(l.Answers), slow: newPool(slowMessages), open: newPool(openStreams), time: l.Time,
 	}
 }
@@ -68,7 +72,10 @@ func NewFlight(l Limits) *Flight {
 // enter acquires a concurrency slot for a request and returns the function that releases it.
 func (f *Flight) enter(u api.User, address string, mutating bool) (leave func(), err error) {
 	places := f.reads
-	if mutating {
+	switch {
+	case u.Name == authn.Anonymous:
+		places = f.anonymous
+	case mutating:
 		places = f.writes
 	}
 	place := places.reservation(u, address)

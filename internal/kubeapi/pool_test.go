@@ -297,3 +297,27 @@ func TestAnonymousShares(t *testing.T) {
 	cancel()
 	<-ended
 }
+
+func TestAnonymousAddressesLockOutNoUser(t *testing.T) {
+	c := start(t, options{config: func(cfg *kubeapi.Config) { cfg.Limits = kubeapi.Limits{Reads: 2} }})
+	for _, address := range []string{"127.0.0.2", "127.0.0.3"} {
+		client := c.http(t)
+		transport := client.Transport.(*http.Transport)
+		transport.DialContext = (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(address)}}).DialContext
+		transport.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 1}
+		// The answer repeats the name, and holds its slot until it is read.
+		req, err := http.NewRequestWithContext(t.Context(), "GET", c.url+"/livez?verbose&exclude="+strings.Repeat("x", 64<<10), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := client.Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+	}
+	jane := c.http(t, c.certificate(t, pki.Request{User: "jane", Life: time.Hour}))
+	if a := c.doAs(t, jane, "GET", "/livez/ping", ""); a.StatusCode != 200 {
+		t.Errorf("a user is answered with %d %s, want 200", a.StatusCode, a.text)
+	}
+}
