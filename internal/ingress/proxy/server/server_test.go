@@ -69,3 +69,17 @@ func TestSocketsLeaveStreamsToOthers(t *testing.T) {
 		t.Errorf("three sockets got %v streams, want %v", got, want)
 	}
 }
+
+func TestOneClientAtManySocketsLocksNobodyOut(t *testing.T) {
+	sockets := make([]streams, 32)
+	free := maxAllStreams
+	for i := range sockets {
+		for sockets[i].acquire(netip.MustParsePrefix("192.0.2.1/32"), free) {
+			free--
+		}
+		if !sockets[0].acquire(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), 32), free) {
+			t.Fatalf("after one client has filled %d sockets, another client gets no stream", i+1)
+		}
+		free--
+	}
+}

@@ -13,6 +13,9 @@ const (
 	fairStreams   = 16
 	maxStreams    = 4096
 	maxAllStreams = 8192
+	// reservedStreams of the server are left to clients below fairStreams. They exceed busyStreams, or one client could close a busy
+	// socket to all others by filling further sockets.
+	reservedStreams = 3072
 )
 
 // streams bounds the open HTTP/2 requests. The limit of connections bounds those of HTTP/1.
@@ -36,7 +39,8 @@ func (s *streams) acquire(client netip.Prefix, free int) bool {
 	if s.total >= min(maxStreams, free) {
 		return false
 	}
-	if s.total >= busyStreams && s.clients[client] >= fairStreams { // one client must not take the streams that remain
+	busy := s.total >= min(busyStreams, free-reservedStreams)
+	if busy && s.clients[client] >= fairStreams { // one client must not take the streams that remain
 		return false
 	}
 	if s.clients == nil {
