@@ -72,6 +72,15 @@ func TestNoEndpointOutlastsItsPod(t *testing.T) {
 			edit(c, func(s *corev1.Service) { s.Finalizers = []string{metav1.FinalizerOrphanDependents} })
 			c.delete("services", "default", "web")
 		}, 0},
+		{"slices wait for a dependent", func(c *cluster) {
+			for _, s := range list[*discoveryv1.EndpointSlice](c, "endpointslices.discovery.k8s.io", "default") {
+				c.make(&corev1.ConfigMap{}, fmt.Sprintf(`{metadata: {name: %s, namespace: default, finalizers: [example.com/hold],
+					ownerReferences: [{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, name: %[1]s, uid: %q,
+					blockOwnerDeletion: true}]}}`, s.Name, s.UID))
+			}
+			edit(c, func(s *corev1.Service) { s.Finalizers = []string{metav1.FinalizerDeleteDependents} })
+			c.delete("services", "default", "web")
+		}, 0},
 		{"labels too large for a slice", func(c *cluster) {
 			edit(c, func(s *corev1.Service) {
 				s.ManagedFields = []metav1.ManagedFieldsEntry{{}}

@@ -208,7 +208,11 @@ func write(
 	}
 	for _, s := range p.remove {
 		key := api.Key{Resource: resource, Namespace: s.Namespace, Name: s.Name}
-		err := w.Delete(ctx, key, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(s.UID))})
+		err := w.Delete(ctx, key, metav1.DeleteOptions{
+			Preconditions: metav1.NewUIDPreconditions(string(s.UID)),
+			// This ends a foreground deletion, in which a tenant's dependent would hold the slice with its old addresses.
+			PropagationPolicy: new(metav1.DeletePropagationBackground),
+		})
 		if !errors.Is(err, apierr.ErrNotFound) {
 			failed = errors.Join(failed, err)
 		}
