@@ -100,6 +100,10 @@ func TestOpenUntilReplaced(t *testing.T) {
 		return gatewayClass("envoy", parameters) +
 			manifest("gateway.envoyproxy.io/v1alpha1/EnvoyProxy", "p", "provider: {kubernetes: {envoyService: {"+service+"}}}")
 	}
+	envoyPods := func(namespace string) string {
+		return gatewayClass("envoy", "") + manifest("networking.k8s.io/v1/NetworkPolicy", "p, namespace: "+namespace,
+			"podSelector: {matchLabels: {app.kubernetes.io/component: proxy}}, ingress: [{from: [{ipBlock: {cidr: 10.1.0.0/16}}]}]")
+	}
 	traefik := func(annotations string) string {
 		return middlewares() + ingress("app", "traefik", "/", annotations+"APP")
 	}
@@ -142,6 +146,10 @@ func TestOpenUntilReplaced(t *testing.T) {
 			"type: LoadBalancer, selector: {app: proxy}, loadBalancerSourceRanges: [10.1.0.0/16]"), "by Service", "APP", withList},
 		{"controller's NetworkPolicy", nginxWith("", "") + manifest("networking.k8s.io/v1/NetworkPolicy", "p",
 			"podSelector: {matchLabels: {app: proxy}}, ingress: [{from: [{ipBlock: {cidr: 10.1.0.0/16}}]}]"), "by Netw", "APP", withList},
+		{"NetworkPolicy in Envoy's namespace", envoyPods("envoy-gateway-system"), "by Netw", "APP", withList},
+		{"NetworkPolicy beside Envoy's controller", envoyPods("edge") +
+			strings.Replace(workload("image: envoyproxy/gateway:v1", ""), "name: proxy", "name: proxy, namespace: edge", 1),
+			"by Netw", "APP", withList},
 		{"two classes", ingress("app", "internal", "/", "") + ingress("blog", "external", "/blog", "") +
 			manifest("networking.k8s.io/v1/IngressClass", "internal, annotations: {CLASS}", "controller: k8s.io/internal"),
 			"share an address", "CLASS", "lbipam.cilium.io/ips: 10.1.0.9"},

@@ -208,11 +208,8 @@ func front(c *cluster, r *route, proxies []*proxy) (services []*object, pods []m
 	if mentions(r.controller, "cilium") || r.hasMoved() {
 		pods = append(pods, metav1.ObjectMeta{Labels: labels.Set{"reserved.ingress": ""}})
 	}
-	// Manifests lack the pods that a controller creates for a Gateway.
-	if g := r.gateway; g != nil && len(pods) == 0 {
-		pods = append(pods, metav1.ObjectMeta{Namespace: g.Namespace, Labels: labels.Set{
-			gatewayName: g.Name, envoyGatewayName: g.Name, envoyGatewayNamespace: g.Namespace, "app.kubernetes.io/name": "envoy",
-		}})
+	if r.gateway != nil && len(pods) == 0 {
+		pods = expectedPods(c, r)
 	}
 	for _, g := range istioGateways(c, r) {
 		for _, selector := range at(g.spec(), "selector") {
@@ -225,6 +222,27 @@ func front(c *cluster, r *route, proxies []*proxy) (services []*object, pods []m
 		}
 	}
 	return append(services, generated...), pods
+}
+
+// expectedPods returns the pods that a controller may create for a route's Gateway. Manifests lack them.
+func expectedPods(c *cluster, r *route) (pods []metav1.ObjectMeta) {
+	g := r.gateway
+	set := labels.Set{gatewayName: g.Name, envoyGatewayName: g.Name, envoyGatewayNamespace: g.Namespace, "app.kubernetes.io/name": "envoy"}
+	namespaces := []string{g.Namespace}
+	if mentions(r.controller, "envoy") { // by default, Envoy Gateway creates the pods in its own namespace
+		set["app.kubernetes.io/component"] = "proxy"
+		set["app.kubernetes.io/managed-by"] = "envoy-gateway"
+		namespaces = append(namespaces, "envoy-gateway-system")
+		for _, o := range c.byResource["deployments.apps"] {
+			if p := programOf(o); p != nil && p.name == "Envoy Gateway" {
+				namespaces = append(namespaces, o.Namespace)
+			}
+		}
+	}
+	for _, namespace := range namespaces {
+		pods = append(pods, metav1.ObjectMeta{Namespace: namespace, Labels: set})
+	}
+	return pods
 }
 
 // The labels of the Services and pods that controllers create for a Gateway.
