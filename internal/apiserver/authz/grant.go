@@ -94,18 +94,56 @@ func (z *Authorizer) mayBind(u api.User, resource, namespace, binding string, re
 	return z.holds(u, api.Target{Group: Group, Resource: resource, Namespace: namespace, Name: binding}, rules)
 }
 
+// Limits of the check of one grant, which compares each permission by itself.
+const (
+	maxPermissions = 10000
+	maxListed      = 100 // missing permissions in a refusal
+)
+
+// permissions returns the number of combinations in the rules. It is a float because the product can overflow an integer.
+func permissions(rules []rbacv1.PolicyRule) (n float64) {
+	size := func(list []string) float64 { return float64(max(1, len(list))) }
+	for _, r := range rules {
+		objects := float64(len(r.APIGroups)) * size(r.Resources) * size(r.ResourceNames)
+		n += (objects + float64(len(r.NonResourceURLs))) * size(r.Verbs)
+	}
+	return n
+}
+
+// without returns the rules that are not literally among own.
+func without(rules, own []rbacv1.PolicyRule) []rbacv1.PolicyRule {
+	return slices.DeleteFunc(slices.Clone(rules), func(r rbacv1.PolicyRule) bool {
+		return slices.ContainsFunc(own, func(o rbacv1.PolicyRule) bool { return sameObjects(o, r) && slices.Equal(o.Verbs, r.Verbs) })
+	})
+}
+
+// sameObjects reports whether two rules differ at most in their verbs.
+func sameObjects(a, b rbacv1.PolicyRule) bool {
+	return slices.Equal(a.APIGroups, b.APIGroups) && slices.Equal(a.Resources, b.Resources) &&
+		slices.Equal(a.ResourceNames, b.ResourceNames) && slices.Equal(a.NonResourceURLs, b.NonResourceURLs)
+}
+
 // holds returns an error unless the user has all permissions in the rules.
 func (z *Authorizer) holds(u api.User, t api.Target, rules []rbacv1.PolicyRule) error {
 	own, unresolved := z.Rules(u, t.Namespace)
+	rules = without(rules, own) // an admin can bind "edit", however much is aggregated into it
+	if permissions(rules) > maxPermissions {
+		return apierr.Forbidden(t.Resource+"."+t.Group, t.Name, fmt.Errorf(
+			"rules: the role has more than %d permissions (apiGroups x resources x resourceNames x verbs); split it into several roles",
+			maxPermissions))
+	}
 	covered, missing := validation.Covers(own, rules)
 	if covered {
 		return nil
 	}
 	var lines []string
-	for _, r := range merged(missing) {
-		lines = append(lines, compact(r))
+	for _, r := range merged(missing[:min(len(missing), maxListed)]) {
+		lines = append(lines, fmt.Sprintf("%.1000s", compact(r)))
 	}
 	slices.Sort(lines)
+	if len(missing) > maxListed {
+		lines = append(lines, fmt.Sprintf("and %d more", len(missing)-maxListed))
+	}
 	text := fmt.Sprintf("user %q (groups=%q) is attempting to grant RBAC permissions not currently held:\n%s",
 		u.Name, u.Groups, strings.Join(lines, "\n"))
 	if unresolved != nil {
@@ -118,10 +156,7 @@ func (z *Authorizer) holds(u api.User, t api.Target, rules []rbacv1.PolicyRule) 
 func merged(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule {
 	var out []rbacv1.PolicyRule
 	for _, r := range rules {
-		i := slices.IndexFunc(out, func(o rbacv1.PolicyRule) bool {
-			return slices.Equal(o.APIGroups, r.APIGroups) && slices.Equal(o.Resources, r.Resources) &&
-				slices.Equal(o.ResourceNames, r.ResourceNames) && slices.Equal(o.NonResourceURLs, r.NonResourceURLs)
-		})
+		i := slices.IndexFunc(out, func(o rbacv1.PolicyRule) bool { return sameObjects(o, r) })
 		if i < 0 {
 			out = append(out, r)
 		} else if !slices.Contains(out[i].Verbs, r.Verbs[0]) {

@@ -1,6 +1,8 @@
 package authz
 
 import (
+	"fmt"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -254,5 +256,44 @@ func TestDefaultRoles(t *testing.T) {
 	}
 	for name := range want {
 		t.Errorf("there is no role %s", name)
+	}
+}
+
+// A small role can stand for billions of permissions, and a refusal repeats the names of each.
+func TestCheckOfAGrantIsBounded(t *testing.T) {
+	names := func(n int) (list []string) {
+		for i := range n {
+			list = append(list, strconv.Itoa(i))
+		}
+		return list
+	}
+	type rules = []rbacv1.PolicyRule
+	apps := func(resources, verbs, objects int) rbacv1.PolicyRule {
+		return rbacv1.PolicyRule{
+			APIGroups: []string{"apps"}, Resources: names(resources), Verbs: names(verbs), ResourceNames: names(objects),
+		}
+	}
+	z := authorizer(newState(t,
+		&rbacv1.ClusterRole{ObjectMeta: named("", "own"), Rules: rules{rule("apps", "*", "*"), apps(200, 200, 0)}},
+		binding("", "own", "ClusterRole", "own", user("ann")),
+	))
+	const tooMany = "more than 10000 permissions"
+	for _, c := range []struct {
+		name  string
+		rules rules
+		want  string
+	}{
+		{"at the limit", rules{apps(100, 100, 0)}, "<nil>"},
+		{"a large rule of the user's own role", rules{apps(200, 200, 0)}, "<nil>"},
+		{"two rules", rules{apps(100, 100, 0), apps(1, 1, 0)}, tooMany},
+		{"names of objects", rules{apps(22, 22, 22)}, tooMany},
+		{"paths", rules{{NonResourceURLs: names(101), Verbs: names(100)}}, tooMany},
+		{"no verbs", rules{{APIGroups: names(101), Resources: names(100)}}, tooMany},
+		{"a long name", rules{{APIGroups: []string{strings.Repeat("x", 4000)}, Resources: names(300), Verbs: names(1)}}, "and 200 more"},
+	} {
+		got := fmt.Sprint(z.MayGrant(api.User{Name: "ann"}, &rbacv1.Role{ObjectMeta: named("team", "r"), Rules: c.rules}, nil))
+		if !strings.Contains(got, c.want) || len(got) > 128<<10 {
+			t.Errorf("%s: got %d bytes, %.100q; want at most 128 KiB with %q", c.name, len(got), got, c.want)
+		}
 	}
 }
