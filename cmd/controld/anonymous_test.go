@@ -211,3 +211,66 @@ func TestAnonymousCallsHoldLittleMemory(t *testing.T) {
 	closeStreams()
 	testkit.Eventually(t, patience, func() error { return client.send(t.Context(), watch, "x", "", nil) })
 }
+
+// gRPC queues an answer, and holds its call's metadata, until the client reads it. By then the handler has returned.
+func TestUnreadAnonymousAnswersAreLimited(t *testing.T) {
+	h := newHost(t, "c1")
+	h.runInProcess(func(*memberconfig.Config) {})
+	client := newAnonymous(t, h)
+	const check = "/grpc.health.v1.Health/Check"
+	works := func() error { return client.send(t.Context(), check, "x", "", nil) }
+	testkit.Eventually(t, patience, works)
+	transport := &http.Transport{
+		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true},
+		ForceAttemptHTTP2: true,
+		HTTP2:             &http.HTTP2Config{MaxReceiveBufferPerStream: 1},
+	}
+	t.Cleanup(transport.CloseIdleConnections)
+	refused := func(method string) bool {
+		for range 300 {
+			const listServices = "\x00\x00\x00\x00\x02\x3a\x00" // health ignores the field
+			request, err := http.NewRequestWithContext(t.Context(), "POST", "https://"+h.at()+method, strings.NewReader(listServices))
+			if err != nil {
+				t.Fatal(err)
+			}
+			request.Header.Set("Content-Type", "application/grpc")
+			response, err := transport.RoundTrip(request)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer response.Body.Close()
+			if response.Header.Get("Grpc-Status") == "8" {
+				return true
+			}
+		}
+		return false
+	}
+	for _, method := range []string{check, "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"} {
+		if !refused(method) {
+			t.Errorf("%s: 300 unread answers are queued, want a refusal", method)
+		}
+		testkit.Eventually(t, patience, works)
+	}
+	for i := range 300 {
+		if err := works(); err != nil {
+			t.Fatalf("after %d answers that were read: %v", i, err)
+		}
+	}
+}
+
+// A message is decoded before its sender is known, and each empty element of two bytes becomes a struct.
+func TestAnonymousListsAreNotDecoded(t *testing.T) {
+	h := newHost(t, "c1")
+	h.runInProcess(func(*memberconfig.Config) {})
+	client := newAnonymous(t, h)
+	testkit.Eventually(t, patience, func() error { return client.send(t.Context(), "/grpc.health.v1.Health/Check", "x", "", nil) })
+	relay := func(elements int) error {
+		return client.send(t.Context(), internalv1.Nodes_Relay_FullMethodName, "x", "", bytes.Repeat([]byte{0x0a, 0}, elements))
+	}
+	if err := relay(10000); status.Code(err) != codes.Unauthenticated {
+		t.Errorf("10,000 elements: got %v, want Unauthenticated", err)
+	}
+	if err := relay(10001); !strings.Contains(fmt.Sprint(err), "more than 10000 elements") {
+		t.Errorf("10,001 elements: got %v, want a refusal before decoding", err)
+	}
+}

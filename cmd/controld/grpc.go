@@ -33,9 +33,6 @@ func openMethods() []string {
 // maxStreams bounds the concurrent streams of one connection, as over HTTPS.
 const maxStreams = 1000
 
-// maxMetadata bounds the headers of a call, in bytes. They are read before the caller is known, and gRPC's default is 16 MiB.
-const maxMetadata = 256 << 10
-
 // grpcServer returns the gRPC server with all its services.
 func (d *controld) grpcServer() *grpc.Server {
 	auditor := grpcapi.Auditor{Log: d.audit, Catalog: d.api.Codec().Catalog(), User: d.users.Call}
@@ -50,7 +47,7 @@ func (d *controld) grpcServer() *grpc.Server {
 		grpc.ChainStreamInterceptor(kubeapi.ArrivedStream, apierr.ServerStream, guard.Stream, auditor.Stream, guard.Stream,
 			d.users.ServerStream(openMethods()...), d.flight.OpenStreams(d.users.Call), grpcapi.StreamValues, grpcapi.StreamAction),
 		grpc.MaxConcurrentStreams(maxStreams),
-		grpc.MaxHeaderListSize(maxMetadata),
+		grpc.MaxHeaderListSize(kubeapi.MaxMetadata),
 		grpc.ReadBufferSize(0), // TLS buffers already; the default would take 32 KiB more for each node
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 20 * time.Second, Timeout: listeners.KeepaliveTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),

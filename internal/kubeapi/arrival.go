@@ -82,10 +82,7 @@ const openStreams = 64
 // OpenStreams returns the interceptor that limits the streams of health and reflection, which need no credentials.
 func (f *Flight) OpenStreams(user func(context.Context) (api.User, error)) grpc.StreamServerInterceptor {
 	return func(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-		if !strings.HasPrefix(info.FullMethod, "/grpc.") {
-			return next(srv, s)
-		}
-		if u, err := user(s.Context()); err == nil && u.Has(authn.Authenticated) {
+		if !isOpen(info.FullMethod) || hasCredentials(s.Context(), user) {
 			return next(srv, s)
 		}
 		place := f.open.reservationByAddress(s.Context())
@@ -93,6 +90,14 @@ func (f *Flight) OpenStreams(user func(context.Context) (api.User, error)) grpc.
 			return err
 		}
 		defer place.leave()
-		return next(srv, s)
+		return next(srv, openStream{s, f})
 	}
+}
+
+// isOpen reports whether a method belongs to health or reflection.
+func isOpen(method string) bool { return strings.HasPrefix(method, "/grpc.") }
+
+func hasCredentials(ctx context.Context, user func(context.Context) (api.User, error)) bool {
+	u, err := user(ctx)
+	return err == nil && u.Has(authn.Authenticated)
 }
