@@ -54,6 +54,8 @@ func TestJoinIsRefused(t *testing.T) {
 		{"malformed token", nodes, func(r *internalv1.JoinRequest) { r.Token = "abc" }, node, "n2", "malformed join token",
 			apierr.ErrBadRequest},
 		{"unknown token", unknown, nil, node, "n2", "does not exist", apierr.ErrUnauthorized},
+		{"unknown token and a long address", unknown, func(r *internalv1.JoinRequest) { r.Address = string(make([]byte, 300)) },
+			asMember, "m2", "address: must have at most", apierr.ErrBadRequest},
 		{"unknown token and a large key", unknown, largeKey, node, "n2", "does not exist", apierr.ErrUnauthorized},
 		{"a large key", nodes, largeKey, node, "n2", "unsupported RSA key of 131072 bits", apierr.ErrBadRequest},
 		{"wrong secret", wrong, nil, node, "n2", "wrong secret", apierr.ErrUnauthorized},

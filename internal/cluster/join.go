@@ -81,6 +81,9 @@ func checkName(name string) error {
 
 // checkAddress returns an error unless address is a valid member address.
 func checkAddress(address string) error {
+	if limit := validation.DNS1123SubdomainMaxLength + len(".:65535"); len(address) > limit { // before an error quotes it
+		return apierr.BadRequest("address: must have at most %d characters; set another with --advertise-address", limit)
+	}
 	host, port, err := net.SplitHostPort(address)
 	if err != nil || host == "" || port == "" {
 		return apierr.BadRequest("address %q: must be the HOST:PORT at which the other members reach this one", address)
