@@ -3,6 +3,7 @@ package kubeapi
 import (
 	"context"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -20,9 +21,6 @@ import (
 // for these places, which are shared fairly between client addresses.
 const slowMessages = 64
 
-// lateMessages is the same limit for the seconds before a message counts as slow. One address gets more than a user's concurrent writes.
-const lateMessages = 256
-
 // arrivalKey is the context key of the function to call when the message of a
 // call has arrived.
 type arrivalKey struct{}
@@ -32,31 +30,22 @@ type arrivalKey struct{}
 // within the time limit of a request.
 func (f *Flight) Tap(ctx context.Context, _ *tap.Info) (context.Context, error) {
 	ctx, cancel := context.WithCancel(ctx) // canceled with the call's own context
-	waiting, markArrived := context.WithCancel(ctx)
-	late := time.AfterFunc(f.time/240, func() {
-		if f.late.hold(waiting, f.time/12) {
-			f.slow.hold(waiting, f.time)
-		}
-		if waiting.Err() == nil {
+	there := new(atomic.Bool)
+	end := func() {
+		if !there.Load() {
 			cancel()
 		}
+	}
+	slow := time.AfterFunc(f.time/12, func() {
+		place := f.slow.reservationByAddress(ctx)
+		if ctx.Err() != nil || place.take(1) != nil {
+			end()
+			return
+		}
+		time.AfterFunc(f.time, end)
+		context.AfterFunc(ctx, place.leave)
 	})
-	return context.WithValue(ctx, arrivalKey{}, func() { markArrived(); late.Stop() }), nil
-}
-
-// hold takes a place for a call until ctx ends, at most for limit. It reports whether the call has had a place for all that time.
-func (p *pool) hold(ctx context.Context, limit time.Duration) bool {
-	place := p.reservationByAddress(ctx)
-	if place.take(1) != nil {
-		return false
-	}
-	defer place.leave()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(limit):
-		return true
-	}
+	return context.WithValue(ctx, arrivalKey{}, func() { there.Store(true); slow.Stop() }), nil
 }
 
 // reservationByAddress returns an empty reservation for a gRPC call whose user is not known.

@@ -51,7 +51,7 @@ func (l Limits) orDefault() Limits {
 // bytes of request bodies over HTTPS. It divides both fairly between users. It
 // is safe for concurrent use.
 type Flight struct {
-	reads, writes, bodies, answers, late, slow, open, openAnswers *pool
+	reads, writes, bodies, answers, slow, open, openAnswers *pool
 	// anonymous replaces reads and writes for requests without credentials. One machine or tenant can have enough addresses to
 	// empty a pool.
 	anonymous *pool
@@ -66,7 +66,7 @@ func NewFlight(l Limits) *Flight {
 	return &Flight{
 		reads: newPool(int64(l.Reads)), writes: newPool(int64(l.Writes)), anonymous: newPool(int64(l.Reads)),
 		bodies: newPool(l.Bodies), answers: newPool(l.Answers), slow: newPool(slowMessages), open: newPool(openStreams), time: l.Time,
-		openAnswers: newPool(openAnswers), late: newPool(lateMessages),
+		openAnswers: newPool(openAnswers),
 	}
 }
 
