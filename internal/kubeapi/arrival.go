@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -28,7 +30,10 @@ type arrivalKey struct{}
 // Tap implements grpc.InTapHandle. It cancels calls whose message arrives slowly
 // if there are too many of them, and any call whose message has not arrived
 // within the time limit of a request.
-func (f *Flight) Tap(ctx context.Context, _ *tap.Info) (context.Context, error) {
+func (f *Flight) Tap(ctx context.Context, info *tap.Info) (context.Context, error) {
+	if expansion(info.Header) > maxExpansion {
+		return ctx, status.Error(codes.InvalidArgument, "metadata: too many values, or too much binary data; send less")
+	}
 	ctx, cancel := context.WithCancel(ctx) // canceled with the call's own context
 	there := new(atomic.Bool)
 	end := func() {
@@ -46,6 +51,22 @@ func (f *Flight) Tap(ctx context.Context, _ *tap.Info) (context.Context, error) 
 		context.AfterFunc(ctx, place.leave)
 	})
 	return context.WithValue(ctx, arrivalKey{}, func() { there.Store(true); slow.Stop() }), nil
+}
+
+// maxExpansion bounds the expansion of a call's metadata, which stays in memory until even a refusal has been sent.
+const maxExpansion = 8 << 10
+
+// expansion estimates the bytes that gRPC allocates for metadata even if the client repeats each value with a single byte.
+func expansion(header map[string][]string) (size int) {
+	for name, values := range header {
+		for _, v := range values {
+			size += 32
+			if strings.HasSuffix(name, "-bin") {
+				size += len(v)
+			}
+		}
+	}
+	return size
 }
 
 // reservationByAddress returns an empty reservation for a gRPC call whose user is not known.
