@@ -12,6 +12,7 @@ import (
 	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -151,6 +152,10 @@ func (p *planner) make(ctx context.Context) error {
 	if namespace := p.State.Lookup(api.Key{Resource: "namespaces", Name: p.Namespace}); isDeleting(namespace) {
 		return transfers.Refuse(transfers.Busy, "namespace %s is being deleted: repeat the command when it is gone", p.Namespace)
 	}
+	if p.History.Namespace == "" && !p.forNamespace() { // before any point is offered as a choice
+		return transfers.Refuse(transfers.Missing, "namespace %s does not exist: apply its manifest, or run "+
+			"`wherry create namespace %[1]s`, and repeat the command", p.Namespace)
+	}
 	if err := choose(ctx, p); err != nil || p.plan.Undo != "" {
 		return err
 	}
@@ -164,8 +169,8 @@ func (p *planner) make(ctx context.Context) error {
 		return errNothingToDo(p)
 	}
 	if p.History.Namespace == "" && p.plan.Namespace == nil {
-		return transfers.Refuse(transfers.Missing, "namespace %s does not exist: apply its manifest, or run "+
-			"`wherry create namespace %[1]s`, and repeat the command", p.Namespace)
+		p.plan.Namespace = &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: p.Namespace}}
+		p.ops.Warn("namespace %s is created for the data, without its former labels and objects: apply your manifests", p.Namespace)
 	}
 	if err := planData(ctx, p); err != nil {
 		return err
