@@ -164,10 +164,12 @@ func (s *step) checkReported(w *writer, firstNumber int) {
 		}
 		name := permits[len(permits)-1].name
 		present := w.present(claim)
-		if undeleted := slices.ContainsFunc(permits, func(p permit) bool { return p.name == noData }); undeleted {
-			if pv := s.before.volume(claim); pv != nil && pv.Name == name {
-				continue // the volume may have left the trash before the walk could read it; checkJump covers this case
-			}
+		// A claim's own volume may return before the walk has read it: from the trash, or after a restored state has forgotten it.
+		// Then checkJump demands the former rows, because no command has named other rows.
+		undeleted := slices.ContainsFunc(permits, func(p permit) bool { return p.name == noData })
+		isOnlyCopy := undeleted || len(permits) == 1
+		if pv := s.before.volume(claim); isOnlyCopy && pv != nil && pv.Name == name {
+			continue
 		}
 		_, err := s.find(claim, name, func(held rows.Rows) bool {
 			return present.Continues(held) && (len(present) == len(held) || present[len(held)].Number >= firstNumber)
