@@ -86,3 +86,18 @@ func TestRevertOnAnotherNodeFails(t *testing.T) {
 		}
 	})
 }
+
+// A restore from the trash deletes the claim, and ends only when the claim is gone.
+func TestWaitingSnapshotHoldsUpNoRestore(t *testing.T) {
+	withSnapshots(t, func(_ *testing.T, w snapshotCluster) {
+		w.delete("pods", "default", "db")
+		volume := must(get[*corev1.PersistentVolumeClaim](w.cluster, pvcs, "default", "data")).Spec.VolumeName
+		change(w.cluster, pvs, "", volume, func(v *corev1.PersistentVolume) { *v = *claims.WithFence(v, true) })
+		w.take("first", "")
+		w.wantProblem("first", "the snapshot is taken afterwards")
+		w.delete(pvcs, "default", "data")
+		pass(time.Minute)
+		w.gone(pvcs, "default", "data")
+		w.wantProblem("first", "deleted during its restore")
+	})
+}

@@ -65,7 +65,7 @@ func (c *controller) take(ctx context.Context, s *store.Snapshot, content *snaps
 	if snap == nil || snap.DeletionTimestamp != nil {
 		return refusal("the snapshot was deleted before it was taken")
 	}
-	_, v, err := sourceOf(s, snap)
+	claim, v, err := sourceOf(s, snap)
 	if err != nil {
 		return err
 	}
@@ -76,6 +76,8 @@ func (c *controller) take(ctx context.Context, s *store.Snapshot, content *snaps
 		return refusal("claim %s has got another volume meanwhile: take another snapshot", snapshots.ClaimOf(snap))
 	case !reconcile.NodeExists(s, at.Node) && !replication.InSync: // otherwise the secondary takes over
 		return refusal("node %s, which has the claim's data, has left the cluster", at.Node)
+	case claims.Fenced(v) && claim.DeletionTimestamp != nil: // the restore waits for the claim, which waits for this snapshot
+		return refusal("claim %s was deleted during its restore: take another snapshot afterwards", claim.Name)
 	case claims.Arriving(v) != "":
 		return fmt.Errorf("claim %s is %s: the snapshot is taken afterwards", snapshots.ClaimOf(snap), claims.Arriving(v))
 	}
