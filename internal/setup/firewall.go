@@ -13,8 +13,9 @@ import (
 	"github.com/wherry-project/wherry/internal/setup/doctor"
 )
 
-// openedPorts has firewall-cmd's arguments for the ports that Wherry has opened, a line for each call. A purge closes these ports,
-// and removes the file: see packaging/host.sh.
+// openedPorts lists the ports that `create` or `join` has opened in firewalld, as arguments of firewall-cmd. A purge closes them.
+//
+//reference:file
 const openedPorts = "/etc/wherry/firewalld-ports"
 
 // openFirewalld lets other machines reach a new member. Ports that an administrator restricts, or closes later, stay so.
