@@ -15,6 +15,9 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
+// timeFormat always has nine decimals, as in the logs of Kubernetes and Docker. time.RFC3339Nano drops trailing zeros.
+const timeFormat = "2006-01-02T15:04:05.000000000Z07:00"
+
 // Options select the part of a log to read.
 type Options struct {
 	// Follow continues until the container has ended or ctx ends. Without it, the copy ends where the log ended at its start.
@@ -277,7 +280,7 @@ func (c *copier) line(b []byte) error {
 		return nil
 	}
 	if c.o.Timestamps && !c.mid {
-		if err := c.write(l.Time.UTC().AppendFormat(nil, time.RFC3339Nano+" ")); err != nil {
+		if err := c.write(l.Time.UTC().AppendFormat(nil, timeFormat+" ")); err != nil {
 			return err
 		}
 	}
@@ -330,7 +333,7 @@ func (c *copier) follows(names []string) error {
 		text = "\n" + text
 		c.mid = false
 	} else if c.o.Timestamps {
-		text = c.last.UTC().Format(time.RFC3339Nano) + " " + text
+		text = c.last.UTC().Format(timeFormat) + " " + text
 	}
 	return c.write([]byte(text))
 }

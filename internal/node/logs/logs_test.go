@@ -72,7 +72,7 @@ func TestLogs(t *testing.T) {
 	l.line("ee", false)
 	l.line("", false)
 	l.line("unfinished", true)
-	stamp := func(n int) string { return at(n).Format(time.RFC3339Nano) + " " }
+	stamp := func(n int) string { return at(n).Format("2006-01-02T15:04:05.000000000Z") + " " }
 	tests := []struct {
 		name   string
 		change func(*Options)
