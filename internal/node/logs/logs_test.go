@@ -35,7 +35,7 @@ func newLog(t *testing.T, size int64, files int) *log {
 	return &log{t: t, path: path, Log: l}
 }
 
-func at(n int) time.Time { return time.Date(2026, 1, 2, 3, 4, n, 5, time.UTC) }
+func at(n int) time.Time { return time.Date(2026, 1, 2, 3, 4, n, 50, time.UTC) }
 
 // line writes one line, one second after the previous one.
 func (l *log) line(text string, partial bool) {
