@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
+	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -182,80 +183,88 @@ func FuzzAnonymous(f *testing.F) {
 	})
 }
 
-// TestAnonymousCallsHoldLittleMemory has a client without credentials whose headers and messages stay in memory as long as its streams.
-func TestAnonymousCallsHoldLittleMemory(t *testing.T) {
-	h := newHost(t, "c1")
-	h.runInProcess(func(*memberconfig.Config) {})
-	client := newAnonymous(t, h)
-	check := func(header int) error {
-		return client.send(t.Context(), "/grpc.health.v1.Health/Check", "x", strings.Repeat("a", header), nil)
-	}
-	testkit.Eventually(t, patience, func() error { return check(129 << 10) }) // the longest token of a provider
-	if check(1<<20) == nil {
-		t.Error("a header of 1 MiB was accepted")
-	}
-
-	const watch = "/grpc.health.v1.Health/Watch"
-	ctx, closeStreams := context.WithCancel(t.Context())
-	defer closeStreams()
-	for i := range 32 {
-		if err := client.sendGRPC(ctx, watch, nil); err != nil {
-			t.Fatalf("watch %d: %v", i, err)
-		}
-	}
-	for _, method := range []string{watch, "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"} {
-		if err := client.send(ctx, method, "authorization", "Bearer wrong", nil); status.Code(err) != codes.ResourceExhausted {
-			t.Errorf("%s after 32 watches: got %v, want ResourceExhausted", method, err)
-		}
-	}
-	closeStreams()
-	testkit.Eventually(t, patience, func() error { return client.send(t.Context(), watch, "x", "", nil) })
-}
-
-// gRPC queues an answer, and holds its call's metadata, until the client reads it. By then the handler has returned.
-func TestUnreadAnonymousAnswersAreLimited(t *testing.T) {
+func TestLargeHeadersAndCompressionAreRefused(t *testing.T) {
 	h := newHost(t, "c1")
 	h.runInProcess(func(*memberconfig.Config) {})
 	client := newAnonymous(t, h)
 	const check = "/grpc.health.v1.Health/Check"
-	works := func() error { return client.send(t.Context(), check, "x", "", nil) }
-	testkit.Eventually(t, patience, works)
-	transport := &http.Transport{
-		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true},
-		ForceAttemptHTTP2: true,
-		HTTP2:             &http.HTTP2Config{MaxReceiveBufferPerStream: 1},
-	}
-	t.Cleanup(transport.CloseIdleConnections)
-	refused := func(method string) bool {
-		for range 300 {
-			const listServices = "\x00\x00\x00\x00\x02\x3a\x00" // health ignores the field
-			request, err := http.NewRequestWithContext(t.Context(), "POST", "https://"+h.at()+method, strings.NewReader(listServices))
-			if err != nil {
-				t.Fatal(err)
-			}
-			request.Header.Set("Content-Type", "application/grpc")
-			response, err := transport.RoundTrip(request)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer response.Body.Close()
-			if response.Header.Get("Grpc-Status") == "8" {
-				return true
-			}
-		}
-		return false
-	}
-	for _, method := range []string{check, "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"} {
-		if !refused(method) {
-			t.Errorf("%s: 300 unread answers are queued, want a refusal", method)
-		}
-		testkit.Eventually(t, patience, works)
-	}
-	for i := range 300 {
-		if err := works(); err != nil {
-			t.Fatalf("after %d answers that were read: %v", i, err)
+	for _, call := range []string{check, "GET /livez"} {
+		send := func(header int) error { return client.send(t.Context(), call, "x", strings.Repeat("a", header), nil) }
+		testkit.Eventually(t, patience, func() error { return send(129 << 10) }) // the longest token of a provider
+		if send(512<<10) == nil {
+			t.Errorf("%s: a header of 512 KiB was accepted", call)
 		}
 	}
+	err := client.grpc.Invoke(t.Context(), check, &healthv1.HealthCheckRequest{Service: "a"}, &emptypb.Empty{}, grpc.UseCompressor("gzip"))
+	if !strings.Contains(fmt.Sprint(err), "turn off the client's compression") {
+		t.Errorf("a compressed request: got %v, want a refusal", err)
+	}
+}
+
+// Each client sends headers that exceed the budget of untrusted connections, which HTTP/2 compresses to a few bytes.
+func TestOnlyUsersWithARoleExceedTheBudget(t *testing.T) {
+	h := newHost(t, "c1")
+	tokens := filepath.Join(h.dir, "tokens.csv")
+	const pod, root = "the-token-of-a-default-pod", "the-token-of-an-administrator"
+	if err := os.WriteFile(tokens, []byte(pod+",pod,1,system:serviceaccounts\n"+root+",root,2,system:masters\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	d := h.runInProcess(func(c *memberconfig.Config) { c.TokenAuthFile = tokens })
+	version := newAnonymous(t, h).url + "/version"
+	kinds := "https://" + h.at() + wherryv1.Resources_ListKinds_FullMethodName
+	ping := "https://" + h.at() + internalv1.Raft_Ping_FullMethodName
+	noCertificate := &tls.Config{InsecureSkipVerify: true}
+	for _, tt := range []struct {
+		url, token string
+		tls        *tls.Config
+		trusted    bool
+	}{
+		{version, "", noCertificate, false},
+		{version, pod, noCertificate, false},
+		{version, root, noCertificate, true},
+		{kinds, "", noCertificate, false},
+		{kinds, pod, noCertificate, false},
+		{kinds, root, noCertificate, true},
+		{ping, "", noCertificate, false},
+		{ping, "", d.dial.TLS, true},
+	} {
+		if err := floodOneConnection(t, tt.url, tt.token, tt.tls); (err == nil) != tt.trusted {
+			t.Errorf("%s with the token %q: got %v, want trusted=%t", tt.url, tt.token, err, tt.trusted)
+		}
+	}
+}
+
+// floodOneConnection returns an error if the server closes the connection.
+func floodOneConnection(t *testing.T, url, token string, config *tls.Config) error {
+	t.Helper()
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	request.Header.Set("Content-Type", "application/grpc")
+	request.Header.Set("Authorization", "Bearer "+token)
+	request.Header["Padding"] = slices.Repeat([]string{strings.Repeat("a", 3000)}, 80)
+	transport := &http.Transport{TLSClientConfig: config.Clone(), ForceAttemptHTTP2: true}
+	conn, err := transport.NewClientConn(t.Context(), "https", request.Host)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	for i := range 600 {
+		const emptyMessage = "\x00\x00\x00\x00\x00"
+		next := request.Clone(t.Context())
+		next.Body = io.NopCloser(strings.NewReader(emptyMessage))
+		response, err := conn.RoundTrip(next)
+		if err != nil && i < 100 {
+			t.Fatalf("request %d to %s is within the budget: %v", i, url, err)
+		}
+		if err != nil {
+			return err
+		}
+		_, _ = io.Copy(io.Discard, response.Body) // the next request reports a closed connection
+		response.Body.Close()
+	}
+	return nil
 }
 
 // A message is decoded before its sender is known, and each empty element of two bytes becomes a struct.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"time"
 
 	"google.golang.org/grpc"
@@ -11,13 +12,16 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver/connbudget"
 	"github.com/wherry-project/wherry/internal/apiserver/descriptors"
 	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/apiserver/listeners"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cluster/peers"
 	"github.com/wherry-project/wherry/internal/dispatch/routelist"
 	"github.com/wherry-project/wherry/internal/kubeapi"
 	"github.com/wherry-project/wherry/internal/nodecalls/volumeservice"
+	"github.com/wherry-project/wherry/internal/pki"
 )
 
 // openMethods returns the methods and services that need no client certificate,
@@ -45,9 +49,10 @@ func (d *controld) grpcServer() *grpc.Server {
 			d.flight.Answers(d.users.Call), auditor.Unary, guard.Unary,
 			grpcapi.AnswerInTime, d.users.ServerUnary(openMethods()...), d.flight.Unary(d.users.Call), grpcapi.UnaryValues),
 		grpc.ChainStreamInterceptor(kubeapi.ArrivedStream, apierr.ServerStream, guard.Stream, auditor.Stream, guard.Stream,
-			d.users.ServerStream(openMethods()...), d.flight.OpenStreams(d.users.Call), grpcapi.StreamValues, grpcapi.StreamAction),
+			d.users.ServerStream(openMethods()...), d.flight.Untrusted().Stream, grpcapi.StreamValues, grpcapi.StreamAction),
 		grpc.MaxConcurrentStreams(maxStreams),
-		grpc.MaxHeaderListSize(kubeapi.MaxMetadata),
+		grpc.MaxHeaderListSize(kubeapi.MaxHeaderBytes),
+		connbudget.NoCompression(),
 		grpc.ReadBufferSize(0), // TLS buffers already; the default would take 32 KiB more for each node
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 20 * time.Second, Timeout: listeners.KeepaliveTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),
@@ -80,4 +85,20 @@ func (d *controld) grpcServer() *grpc.Server {
 	healthv1.RegisterHealthServer(s, d.health)
 	descriptors.Register(s)
 	return s
+}
+
+// trustUser exempts the connection of an authenticated request from the budget of untrusted connections. Every pod has a valid token,
+// so the user also needs a role.
+func (d *controld) trustUser(ctx context.Context, u api.User) {
+	d.flight.Untrusted().Trust(ctx, func() bool { return d.api.HasRole(u) })
+}
+
+// trustMembers returns the authentication of the Raft service, which exempts the connections of members likewise.
+func (d *controld) trustMembers(members *pki.Verifier) func(context.Context) error {
+	authenticate := peers.OnlyMembers(members)
+	return func(ctx context.Context) error {
+		err := authenticate(ctx)
+		d.flight.Untrusted().Trust(ctx, func() bool { return err == nil })
+		return err
+	}
 }

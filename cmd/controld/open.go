@@ -59,6 +59,9 @@ func open(ctx context.Context, cfg memberconfig.Config, log *slog.Logger) (*cont
 	if d.http, d.rpc, err = listeners.Open(ctx, cfg.Listen(cfg.HTTPSPort), cfg.Listen(cfg.GRPCPort)); err != nil {
 		return nil, err
 	}
+	d.flight = kubeapi.NewFlight(kubeapi.Limits{})
+	d.http = d.flight.Untrusted().Listener(d.http)
+	d.rpc = d.flight.Untrusted().Listener(d.rpc)
 	served := catalog.New(kinds.Table())
 	codec := api.NewCodec(served, cfg.CacheMiB<<20)
 	if err := d.openStore(codec); err != nil {
@@ -123,7 +126,7 @@ func (d *controld) openStore(codec *api.Codec) error {
 	d.dial = peers.Dialer{TLS: d.keys.ClientConfig(pins.CheckRaft)}
 	d.raft, err = d.member.OpenRaft(d.cfg.DataDir, raftstore.Config{
 		Address: d.address, Cluster: d.member.Settings.ClusterID, Codec: codec, Sealer: d.keyring,
-		Dial: d.dial.ConnectRaft, Find: d.finder().Find, Authorize: peers.OnlyMembers(members), Logger: d.log, Metrics: d.metrics,
+		Dial: d.dial.ConnectRaft, Find: d.finder().Find, Authorize: d.trustMembers(members), Logger: d.log, Metrics: d.metrics,
 		Timeouts: raftstore.Timeouts{Heartbeat: d.cfg.HeartbeatTimeout.Std(), Election: d.cfg.ElectionTimeout.Std()},
 		Log:      d.cfg.Log, DiskReport: d.disk.Report, FS: d.cfg.FS, LeadLast: d.cfg.LeadsLast(),
 	})
@@ -162,7 +165,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 	d.events = upkeep.NewEvents(d.member.Name, func(u api.User) events.Sink { return d.api.As(u) }, codec.Catalog(), d.log)
 	d.users = authn.New(authn.Config{
 		Verifier: d.verifier, Token: d.tokens.User, StillValid: d.tokens.StillValid,
-		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Log: d.log,
+		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Accepted: d.trustUser, Log: d.log,
 	})
 	d.cluster = cluster.New(cluster.Config{
 		Store: d.raft, Members: d.raft, Self: d.member.ID, Keyring: d.keyring, Version: version, Identify: d.users.Call,
@@ -222,7 +225,6 @@ func (d *controld) openTransports() (err error) {
 		Store: d.raft, Client: d.webhooks, Leader: d.raft.IsLeader, Registry: d.metrics, Log: d.log,
 		Report: d.api.As(api.User{Name: "system:apiserver", Groups: []string{pki.MastersGroup}}).UpdateStatus,
 	})
-	d.flight = kubeapi.NewFlight(kubeapi.Limits{})
 	d.kubeapi = kubeapi.New(kubeapi.Config{
 		Audit: d.audit, API: d.api, User: d.users.Request, Hold: d.users.Hold, Flight: d.flight,
 		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Connect: d.api.Connect, Aggregated: d.aggregated,

@@ -224,6 +224,9 @@ func (s *Server) authorizedKindOfList(u api.User, t api.Target, sel api.Selectio
 	return resolve(s.Kinds(), t, verb)
 }
 
+// HasRole reports whether u has more roles than every user or service account has by default.
+func (s *Server) HasRole(u api.User) bool { return s.authz.HasRole(u) }
+
 // AuthorizePath checks whether u may perform verb on a non-resource path.
 func (s *Server) AuthorizePath(u api.User, verb, path string) error {
 	return s.authz.Authorize(authz.Attributes{User: u, Verb: verb, Path: path})

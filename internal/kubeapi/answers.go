@@ -17,10 +17,7 @@ import (
 // Limits.Answers.
 const largeAnswer = 64 << 10
 
-// pooledBuffer is a capacity at which gRPC returns a buffer to its pool. It drops buffers of up to 1 KiB without notice.
-const pooledBuffer = 2 << 10
-
-// answer is a response with its reservation, which is held until the
+// answer is a large response with its reservation, which is held until the
 // response is sent.
 type answer struct {
 	proto.Message
@@ -32,10 +29,7 @@ type answer struct {
 // client that does not read. The server must also use Codec, which releases the
 // reservation.
 func (f *Flight) Answers(user func(context.Context) (api.User, error)) grpc.UnaryServerInterceptor {
-	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-		if isOpen(info.FullMethod) {
-			return f.answerOpen(ctx, user, req, next)
-		}
+	return func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 		resp, err := next(ctx, req)
 		m, ok := resp.(proto.Message)
 		if err != nil || !ok {
@@ -57,50 +51,7 @@ func (f *Flight) Answers(user func(context.Context) (api.User, error)) grpc.Unar
 	}
 }
 
-// MaxMetadata bounds the headers of a call, in bytes. They are read before the caller is known, and gRPC's default is 16 MiB.
-const MaxMetadata = 256 << 10
-
-// openAnswers bounds the bytes that unsent responses of health and reflection hold. Even a tiny response holds its call's metadata.
-const openAnswers = 128 << 20
-
-// reserveOpen reserves room for a message of health or reflection, and for the metadata of its call.
-func (f *Flight) reserveOpen(ctx context.Context, m any) (*reservation, error) {
-	room := f.openAnswers.reservationByAddress(ctx)
-	return room, room.take(int64(MaxMetadata + proto.Size(m.(proto.Message))))
-}
-
-// answerOpen counts a health check from now until its response is sent.
-func (f *Flight) answerOpen(
-	ctx context.Context, user func(context.Context) (api.User, error), req any, next grpc.UnaryHandler,
-) (any, error) {
-	room, err := f.reserveOpen(ctx, req)
-	if err != nil && !hasCredentials(ctx, user) { // asked last, because checking a token can need a majority
-		return nil, err
-	}
-	resp, err := next(ctx, req)
-	if err != nil {
-		room.leave()
-		return nil, err
-	}
-	return answer{resp.(proto.Message), room}, nil
-}
-
-// openStream counts the responses of a stream without credentials, which can outlast its handler.
-type openStream struct {
-	grpc.ServerStream
-	flight *Flight
-}
-
-// SendMsg implements grpc.ServerStream.
-func (s openStream) SendMsg(m any) error {
-	room, err := s.flight.reserveOpen(s.Context(), m)
-	if err != nil {
-		return err
-	}
-	return s.ServerStream.SendMsg(answer{m.(proto.Message), room})
-}
-
-// Codec encodes the responses that a Flight has counted, refuses requests above maxElements, and leaves the rest to next.
+// Codec encodes the responses that Answers has counted, refuses requests above maxElements, and leaves the rest to next.
 func Codec(next encoding.CodecV2) encoding.CodecV2 { return codec{next} }
 
 type codec struct{ encoding.CodecV2 }
@@ -111,7 +62,7 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	if !ok {
 		return c.CodecV2.Marshal(v)
 	}
-	b, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, 0, pooledBuffer), a.Message)
+	b, err := proto.Marshal(a.Message)
 	if err != nil {
 		a.reservation.leave()
 		return nil, err
@@ -119,7 +70,7 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	leave := sync.OnceFunc(a.reservation.leave)
 	// If the connection closes, gRPC drops unsent buffers without calling Put.
 	// This cleanup then releases the reservation.
-	runtime.AddCleanup(&b[:1][0], func(leave func()) { leave() }, leave)
+	runtime.AddCleanup(&b[0], func(leave func()) { leave() }, leave)
 	return mem.BufferSlice{mem.NewBuffer(&b, sent(leave))}, nil
 }
 

@@ -2,14 +2,12 @@ package kubeapi
 
 import (
 	"context"
-	"strings"
+	"net"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
-	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -29,10 +27,10 @@ type arrivalKey struct{}
 
 // Tap implements grpc.InTapHandle. It cancels calls whose message arrives slowly
 // if there are too many of them, and any call whose message has not arrived
-// within the time limit of a request.
+// within the time limit of a request. It also charges the call to Limits.Untrusted.
 func (f *Flight) Tap(ctx context.Context, info *tap.Info) (context.Context, error) {
-	if expansion(info.Header) > maxExpansion {
-		return ctx, status.Error(codes.InvalidArgument, "metadata: too many values, or too much binary data; send less")
+	if !f.untrusted.Request(ctx, info.Header) {
+		return ctx, net.ErrClosed
 	}
 	ctx, cancel := context.WithCancel(ctx) // canceled with the call's own context
 	there := new(atomic.Bool)
@@ -50,23 +48,13 @@ func (f *Flight) Tap(ctx context.Context, info *tap.Info) (context.Context, erro
 		time.AfterFunc(f.time, end)
 		context.AfterFunc(ctx, place.leave)
 	})
-	return context.WithValue(ctx, arrivalKey{}, func() { there.Store(true); slow.Stop() }), nil
-}
-
-// maxExpansion bounds the expansion of a call's metadata, which stays in memory until even a refusal has been sent.
-const maxExpansion = 8 << 10
-
-// expansion estimates the bytes that gRPC allocates for metadata even if the client repeats each value with a single byte.
-func expansion(header map[string][]string) (size int) {
-	for name, values := range header {
-		for _, v := range values {
-			size += 32
-			if strings.HasSuffix(name, "-bin") {
-				size += len(v)
-			}
-		}
+	unwatch := context.AfterFunc(ctx, func() { slow.Stop() }) // the timer holds the call's metadata
+	markArrived := func() {
+		there.Store(true)
+		slow.Stop()
+		unwatch()
 	}
-	return size
+	return context.WithValue(ctx, arrivalKey{}, markArrived), nil
 }
 
 // reservationByAddress returns an empty reservation for a gRPC call whose user is not known.
@@ -91,34 +79,8 @@ func ArrivedUnary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next gr
 }
 
 // ArrivedStream is like ArrivedUnary, for streams. Streams are authenticated
-// before their first message is read, or else limited by OpenStreams.
+// before their first message is read, or else limited by Limits.Untrusted.
 func ArrivedStream(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	arrived(s.Context())
 	return next(srv, s)
-}
-
-// openStreams bounds the streams without valid credentials. Each may hold a message of 4 MiB for as long as its client likes.
-const openStreams = 64
-
-// OpenStreams returns the interceptor that limits the streams of health and reflection, which need no credentials.
-func (f *Flight) OpenStreams(user func(context.Context) (api.User, error)) grpc.StreamServerInterceptor {
-	return func(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-		if !isOpen(info.FullMethod) || hasCredentials(s.Context(), user) {
-			return next(srv, s)
-		}
-		place := f.open.reservationByAddress(s.Context())
-		if err := place.take(1); err != nil {
-			return err
-		}
-		defer place.leave()
-		return next(srv, openStream{s, f})
-	}
-}
-
-// isOpen reports whether a method belongs to health or reflection.
-func isOpen(method string) bool { return strings.HasPrefix(method, "/grpc.") }
-
-func hasCredentials(ctx context.Context, user func(context.Context) (api.User, error)) bool {
-	u, err := user(ctx)
-	return err == nil && u.Has(authn.Authenticated)
 }

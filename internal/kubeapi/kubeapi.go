@@ -169,6 +169,9 @@ type call struct {
 
 // ServeHTTP implements http.Handler.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if !s.flight.untrusted.Request(r.Context(), r.Header) {
+		return
+	}
 	if r.Method != http.MethodGet {
 		growStack(false)
 	}

@@ -14,8 +14,12 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
+	"github.com/wherry-project/wherry/internal/apiserver/connbudget"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
+
+// MaxHeaderBytes bounds the headers of a request over HTTPS and gRPC. A token of an OpenID provider may take half of it.
+const MaxHeaderBytes = 256 << 10
 
 // Limits bounds the load that clients can cause.
 type Limits struct {
@@ -27,6 +31,8 @@ type Limits struct {
 	Bodies int64
 	// Answers bounds the bytes of large gRPC responses that are not sent yet.
 	Answers int64
+	// Untrusted bounds the estimated memory, in bytes, of the connections on which no user with a role has authenticated.
+	Untrusted int64
 	// Time bounds the duration of a request that is not long-running.
 	Time time.Duration
 	// Unread is how long a write to a watcher or log reader may block because the
@@ -41,6 +47,7 @@ func (l Limits) orDefault() Limits {
 	l.Writes = cmp.Or(l.Writes, 200)
 	l.Bodies = cmp.Or(l.Bodies, 128<<20)
 	l.Answers = cmp.Or(l.Answers, 256<<20)
+	l.Untrusted = cmp.Or(l.Untrusted, 128<<20)
 	l.Time = cmp.Or(l.Time, time.Minute)
 	l.Unread = cmp.Or(l.Unread, time.Minute)
 	l.Body = cmp.Or(l.Body, 3<<20)
@@ -51,10 +58,11 @@ func (l Limits) orDefault() Limits {
 // bytes of request bodies over HTTPS. It divides both fairly between users. It
 // is safe for concurrent use.
 type Flight struct {
-	reads, writes, bodies, answers, slow, open, openAnswers *pool
+	reads, writes, bodies, answers, slow *pool
 	// anonymous replaces reads and writes for requests without credentials. One machine or tenant can have enough addresses to
 	// empty a pool.
 	anonymous *pool
+	untrusted *connbudget.Budget
 
 	time time.Duration
 }
@@ -65,10 +73,13 @@ func NewFlight(l Limits) *Flight {
 	l = l.orDefault()
 	return &Flight{
 		reads: newPool(int64(l.Reads)), writes: newPool(int64(l.Writes)), anonymous: newPool(int64(l.Reads)),
-		bodies: newPool(l.Bodies), answers: newPool(l.Answers), slow: newPool(slowMessages), open: newPool(openStreams), time: l.Time,
-		openAnswers: newPool(openAnswers),
+		bodies: newPool(l.Bodies), answers: newPool(l.Answers), slow: newPool(slowMessages), time: l.Time,
+		untrusted: connbudget.New(l.Untrusted),
 	}
 }
+
+// Untrusted returns the budget of Limits.Untrusted. It applies only to the listeners that it wraps.
+func (f *Flight) Untrusted() *connbudget.Budget { return f.untrusted }
 
 // enter acquires a concurrency slot for a request and returns the function that releases it.
 func (f *Flight) enter(u api.User, address string, mutating bool) (leave func(), err error) {

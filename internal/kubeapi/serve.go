@@ -31,7 +31,12 @@ func (s *Server) Run(ctx context.Context, ln net.Listener, t *tls.Config) error 
 	srv := s.server(ctx)
 	srv.TLSConfig = t.Clone()
 	// With HTTP/2, a client sends all its requests over one connection.
-	srv.HTTP2 = &http.HTTP2Config{MaxConcurrentStreams: 1000, SendPingTimeout: 30 * time.Second, PingTimeout: 15 * time.Second}
+	srv.HTTP2 = &http.HTTP2Config{
+		MaxConcurrentStreams: 1000,
+		MaxReadFrameSize:     16 << 10, // the server allocates a frame's buffer before its bytes arrive
+		SendPingTimeout:      30 * time.Second,
+		PingTimeout:          15 * time.Second,
+	}
 	served := make(chan error, 1)
 	go func() { served <- srv.ServeTLS(ln, "", "") }()
 	select {
@@ -69,6 +74,7 @@ func (s *Server) server(ctx context.Context) *http.Server {
 	limit := s.cfg.Limits.Time + headerWait
 	return &http.Server{
 		Handler:           s,
+		MaxHeaderBytes:    MaxHeaderBytes,
 		ReadHeaderTimeout: headerWait,
 		ReadTimeout:       limit,
 		WriteTimeout:      limit,

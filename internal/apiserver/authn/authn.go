@@ -43,6 +43,8 @@ type Config struct {
 	Authorize func(u api.User, t api.Target, verb string) error
 	// AuthorizePath is Authorize for a non-resource path. If it is nil, constrained impersonation is not allowed.
 	AuthorizePath func(u api.User, verb, path string) error
+	// Accepted is called with the user of each request whose credentials are valid, before any impersonation. It may be nil.
+	Accepted func(ctx context.Context, u api.User)
 	// Log receives the reasons for rejected requests, at level debug. It may be nil.
 	Log *slog.Logger
 }
@@ -84,7 +86,7 @@ func (a *Authenticator) User(ctx context.Context, s *tls.ConnectionState, author
 	case p.User == "":
 		return api.User{}, a.refuse(errors.New("the client certificate has no common name, so it names no user"))
 	}
-	return Known(api.User{Name: p.User, Groups: p.Groups}), nil
+	return a.accept(ctx, api.User{Name: p.User, Groups: p.Groups}), nil
 }
 
 func (a *Authenticator) token(ctx context.Context, token string) (api.User, error) {
@@ -98,7 +100,15 @@ func (a *Authenticator) token(ctx context.Context, token string) (api.User, erro
 	if err != nil {
 		return api.User{}, a.refuse(fmt.Errorf("bearer token: %w", err))
 	}
-	return Known(u), nil
+	return a.accept(ctx, u), nil
+}
+
+func (a *Authenticator) accept(ctx context.Context, u api.User) api.User {
+	u = Known(u)
+	if a.cfg.Accepted != nil {
+		a.cfg.Accepted(ctx, u)
+	}
+	return u
 }
 
 // refuse returns the error for a user who could not be authenticated. The client does not learn the

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	rbacv1 "k8s.io/api/rbac/v1"
@@ -31,6 +32,8 @@ type index struct {
 	roles map[name][]rbacv1.PolicyRule
 	// grants holds the grants by namespace and subject. Cluster-wide grants have an empty namespace.
 	grants map[string]map[string][]grant
+	// holders is the set of subjects for HasRole.
+	holders map[string]bool
 }
 
 type name struct{ namespace, name string }
@@ -120,7 +123,12 @@ func (z *Authorizer) catchUp() (upTo uint64, changed bool) {
 // build returns an index of all RBAC objects. An object that cannot be decoded
 // grants nothing.
 func build(snap *store.Snapshot) *index {
-	ix := &index{revision: snap.Revision(), roles: map[name][]rbacv1.PolicyRule{}, grants: map[string]map[string][]grant{}}
+	ix := &index{
+		revision: snap.Revision(),
+		roles:    map[name][]rbacv1.PolicyRule{},
+		grants:   map[string]map[string][]grant{},
+		holders:  map[string]bool{},
+	}
 	each(snap, rolesKey, func(r *rbacv1.Role) { ix.roles[name{r.Namespace, r.Name}] = r.Rules })
 	each(snap, clusterRolesKey, func(r *rbacv1.ClusterRole) { ix.roles[name{"", r.Name}] = r.Rules })
 	each(snap, roleBindingsKey, func(b *rbacv1.RoleBinding) {
@@ -158,6 +166,11 @@ func (ix *index) bind(binding name, ref rbacv1.RoleRef, subjects []rbacv1.Subjec
 			g.subject = fmt.Sprintf("ServiceAccount %q", s.Name+"/"+ns)
 		default:
 			continue
+		}
+		isDefault := binding.namespace == "" && strings.HasPrefix(binding.name, "system:")
+		isEveryone := key == "g:system:authenticated" || key == "g:system:serviceaccounts"
+		if !isDefault || !isEveryone {
+			ix.holders[key] = true
 		}
 		if ix.grants[binding.namespace] == nil {
 			ix.grants[binding.namespace] = map[string][]grant{}
@@ -240,6 +253,18 @@ func (z *Authorizer) Rules(u api.User, namespace string) ([]rbacv1.PolicyRule, e
 		return true
 	})
 	return out, errors.Join(missing...)
+}
+
+// HasRole reports whether u has a role in any namespace, apart from the default roles of all users and of all service accounts.
+func (z *Authorizer) HasRole(u api.User) bool {
+	if u.Has(Masters) || u.Has(Members) || u.Has(Nodes) || z.roles[u.Name] != nil {
+		return true
+	}
+	ix, err := z.current()
+	if err != nil {
+		return false
+	}
+	return ix.holders["u:"+u.Name] || slices.ContainsFunc(u.Groups, func(group string) bool { return ix.holders["g:"+group] })
 }
 
 func notThere(role name) error {

@@ -297,3 +297,24 @@ func TestCheckOfAGrantIsBounded(t *testing.T) {
 		}
 	}
 }
+
+func TestHasRole(t *testing.T) {
+	s := newState(t, binding("shop", "view", "ClusterRole", "view", user("ann"), group("staff")))
+	for _, b := range Defaults(nil).ClusterRoleBindings {
+		s.put(b)
+	}
+	z := authorizer(s)
+	pod := api.User{Name: "system:serviceaccount:shop:default", Groups: []string{"system:authenticated", "system:serviceaccounts"}}
+	if z.HasRole(pod) {
+		t.Error("the default bindings count as a role")
+	}
+	for _, u := range []api.User{{Name: "ann"}, {Groups: []string{"staff"}}, {Groups: []string{Nodes}}} {
+		if !z.HasRole(u) {
+			t.Errorf("%+v has no role", u)
+		}
+	}
+	s.put(binding("", "permissive", "ClusterRole", "view", group("system:serviceaccounts")))
+	if !z.HasRole(pod) {
+		t.Error("an administrator's binding for all service accounts does not count")
+	}
+}

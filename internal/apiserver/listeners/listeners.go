@@ -18,7 +18,7 @@ import (
 // KeepaliveTimeout is how long a client may take to acknowledge a ping or data.
 const KeepaliveTimeout = 10 * time.Second
 
-// maxConns bounds the connections to each port, and so the memory that clients without credentials can occupy.
+// maxConns bounds the connections to each port.
 const maxConns = 8192
 
 // Open listens on both addresses, or on neither.

@@ -56,7 +56,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &conn{Conn: raw, l: l, client: clientOf(raw.RemoteAddr())}
+	c := &conn{Conn: raw, l: l, client: ClientOf(raw.RemoteAddr())}
 	c.touch()
 	if excess := l.add(c); excess != nil {
 		_ = excess.Close() // the connection's server sees the error
@@ -64,7 +64,8 @@ func (l *listener) Accept() (net.Conn, error) {
 	return c, nil
 }
 
-func clientOf(a net.Addr) netip.Prefix {
+// ClientOf returns the client of a TCP address: an IPv4 address or an IPv6 /64.
+func ClientOf(a net.Addr) netip.Prefix {
 	tcp, _ := a.(*net.TCPAddr)
 	ip := tcp.AddrPort().Addr().Unmap()
 	return netip.PrefixFrom(ip, min(ip.BitLen(), 64)).Masked()

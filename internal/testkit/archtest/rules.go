@@ -129,6 +129,7 @@ func Wherry() Rules {
 			// Engines.
 			`api/events routecompiler/gateways/unserved routecompiler/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
 			raftstore reconcile volumestate/rollback cluster/outofservice cluster/statefile cluster/record
+			apiserver/connbudget
 			apiserver/alloc apiserver/listeners apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
 			network/netcheck network/replicalink node/devices node/dra node/endedlogs node/instances node/plugins node/replication node/usage
 			runtime/runc runtime/runc/libct volumes/csi volumes/inplace volumes/local volumes/nfs`,

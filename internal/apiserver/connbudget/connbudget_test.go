@@ -1,0 +1,120 @@
+package connbudget
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"net/netip"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// socket is a connection that always has data. As a listener it accepts itself.
+type socket struct {
+	net.Conn
+	local, remote *net.TCPAddr
+	closed        atomic.Bool
+
+	served net.Conn
+	ctx    context.Context
+}
+
+func (s *socket) Accept() (net.Conn, error)   { return s, nil }
+func (s *socket) Addr() net.Addr              { return s.local }
+func (s *socket) LocalAddr() net.Addr         { return s.local }
+func (s *socket) RemoteAddr() net.Addr        { return s.remote }
+func (s *socket) Read(p []byte) (int, error)  { return len(p), nil }
+func (s *socket) Write(p []byte) (int, error) { return len(p), nil }
+
+func (s *socket) Close() error {
+	s.closed.Store(true)
+	return nil
+}
+
+func (s *socket) send(bytes int) { s.served.Read(make([]byte, bytes)) }
+
+func connect(t *testing.T, b *Budget, from string) *socket {
+	t.Helper()
+	s := &socket{local: new(net.TCPAddr), remote: net.TCPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(from), 1))}
+	s.ctx = context.WithValue(t.Context(), http.LocalAddrContextKey, s.local)
+	var err error
+	if s.served, err = b.Listener(s).Accept(); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func TestOnlyUntrustedConnectionsAreCharged(t *testing.T) {
+	for name, load := range map[string]func(*Budget, *socket){
+		"received bytes": func(_ *Budget, s *socket) { s.send(64 << 10) },
+		"sent bytes":     func(_ *Budget, s *socket) { s.served.Write(make([]byte, 64<<10)) },
+		"headers":        func(b *Budget, s *socket) { b.Request(s.ctx, http.Header{"A": {strings.Repeat("a", 1<<20)}}) },
+		"requests": func(b *Budget, s *socket) {
+			for range 32 {
+				b.Request(s.ctx, nil)
+			}
+		},
+	} {
+		for _, trusted := range []bool{false, true} {
+			b := New(1 << 20)
+			s := connect(t, b, "192.0.2.1")
+			b.Trust(s.ctx, func() bool { return trusted })
+			load(b, s)
+			if served := b.Request(s.ctx, nil); served != trusted || s.closed.Load() == trusted {
+				t.Errorf("%s, trusted=%t: served=%t, closed=%t", name, trusted, served, s.closed.Load())
+			}
+			s.served.Close()
+			if b.used != 0 || len(b.clients) != 0 || b.connOf(s.ctx) != nil {
+				t.Errorf("%s, trusted=%t: the closed connection is still registered, with %d bytes", name, trusted, b.used)
+			}
+		}
+	}
+}
+
+func TestFloodDisplacesNoHandshake(t *testing.T) {
+	for _, tt := range []struct {
+		name, from   string
+		count, bytes int
+	}{
+		{"another address", "192.0.2.2", 2000, 0},
+		{"small connections from the same network", "2001:db8::2", 50, 0},
+		{"large connections from the same network", "2001:db8::2", 50, 128 << 10},
+	} {
+		b := New(16 << 20)
+		first := connect(t, b, tt.from)
+		first.send(tt.bytes)
+		flood := func(count int) {
+			for range count {
+				connect(t, b, tt.from).send(tt.bytes)
+			}
+		}
+		flood(600)
+		user := connect(t, b, "2001:db8::1")
+		user.send(5 << 10)
+		flood(tt.count)
+		if user.closed.Load() || !first.closed.Load() {
+			t.Errorf("%s: the user's connection closed=%t, the flood's closed=%t", tt.name, user.closed.Load(), first.closed.Load())
+		}
+	}
+}
+
+func TestMonitorIsDisconnectedBetweenChecks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := New(128 << 20)
+		monitor, user := connect(t, b, "192.0.2.1"), connect(t, b, "192.0.2.2")
+		for i := range retireAfter + 1 {
+			time.Sleep(time.Second)
+			if !b.Request(monitor.ctx, nil) || !b.Request(user.ctx, nil) {
+				t.Fatalf("request %d was refused", i)
+			}
+		}
+		b.Trust(user.ctx, func() bool { return true })
+		time.Sleep(time.Second)
+		if !monitor.closed.Load() || user.closed.Load() {
+			t.Errorf("the monitor's connection closed=%t, the user's closed=%t", monitor.closed.Load(), user.closed.Load())
+		}
+	})
+}

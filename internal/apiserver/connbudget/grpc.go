@@ -1,0 +1,48 @@
+package connbudget
+
+import (
+	"errors"
+	"io"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+)
+
+// Stream is the interceptor that charges the responses of streams. gRPC queues them until the client reads, and a request of a few
+// bytes can ask reflection for a large one.
+func (b *Budget) Stream(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	if c := b.connOf(s.Context()); c != nil {
+		s = chargedStream{s, c}
+	}
+	return next(srv, s)
+}
+
+type chargedStream struct {
+	grpc.ServerStream
+	conn *conn
+}
+
+// SendMsg implements grpc.ServerStream.
+func (s chargedStream) SendMsg(m any) error {
+	if message, ok := m.(proto.Message); ok && !s.conn.released.Load() {
+		s.conn.charge(proto.Size(message), 0)
+	}
+	return s.ServerStream.SendMsg(m)
+}
+
+// NoCompression is the option that refuses compressed requests, which take a thousand times the memory that they are charged for.
+// A dependency registers gzip for the whole process.
+func NoCompression() grpc.ServerOption {
+	//lint:ignore SA1019 only this option overrides a registered compressor for one server
+	return grpc.RPCDecompressor(noGzip{})
+}
+
+type noGzip struct{}
+
+// Type implements grpc.Decompressor.
+func (noGzip) Type() string { return "gzip" }
+
+// Do implements grpc.Decompressor.
+func (noGzip) Do(io.Reader) ([]byte, error) {
+	return nil, errors.New("grpc-encoding: gzip is not supported; turn off the client's compression")
+}
