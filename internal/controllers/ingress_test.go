@@ -454,3 +454,17 @@ func TestIngressIsAdmittedToRoutedPortsOfProjects(t *testing.T) {
 		is(t, "without the Ingress", admitted(), "")
 	})
 }
+
+func TestClassRetainsItsProtectionWhileTheIngressIsOff(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		c.ingress("web", "wherry")
+		for _, key := range []string{"nginx.ingress.kubernetes.io/allowlist-source-range", "metallb.io/loadBalancerIPs"} {
+			change(c, view.Classes, "", ingresses.Class, func(class *networkingv1.IngressClass) {
+				class.Annotations = map[string]string{key: "192.0.2.245"}
+			})
+			c.configure(map[string]string{"ingress": "false"})
+			c.configure(nil)
+			is(t, key, must(get[*networkingv1.IngressClass](c, view.Classes, "", ingresses.Class)).Annotations[key], "192.0.2.245")
+		}
+	})
+}

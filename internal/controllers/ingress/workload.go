@@ -42,6 +42,7 @@ func (c *controller) class(ctx context.Context, s *store.Snapshot, enabled bool)
 		_, err = c.write.Create(ctx, &networkingv1.IngressClass{
 			ObjectMeta: meta(classKey), Spec: networkingv1.IngressClassSpec{Controller: ingresses.Controller},
 		})
+	case exists && ingresses.IsSetApart(have): // it would return without its annotations, and publish its Ingresses
 	case !enabled && exists && have.Spec.Controller == ingresses.Controller:
 		err = c.remove(ctx, s, classKey)
 	}

@@ -118,10 +118,13 @@ func limitsClients(c *networkingv1.IngressClass) bool {
 	return misplaced.fault != ""
 }
 
+// IsSetApart reports whether a class has an entrance or a protection of its own.
+func IsSetApart(c *networkingv1.IngressClass) bool { return hasEntrance(c) || limitsClients(c) }
+
 // sharing returns a Problem for each class but the first that nothing sets apart at the default entrance. People have two classes
 // to keep the LAN's applications off the Internet. The built-in names count as one class, if any of the served Ingresses has one.
 func (l ownClasses) sharing(served []*networkingv1.Ingress) (out []Problem) {
-	plain := slices.DeleteFunc(slices.Clone(l), func(c *networkingv1.IngressClass) bool { return hasEntrance(c) || limitsClients(c) })
+	plain := slices.DeleteFunc(slices.Clone(l), IsSetApart)
 	var first string
 	for _, ing := range served {
 		if c := l.of(ing); c == nil || c.Name == Class && slices.Contains(plain, c) {
