@@ -42,15 +42,16 @@ func abandonedStatuses(s *store.Snapshot) (out []gateways.Status) {
 	return out
 }
 
-// conditionsOnly is the part of the status that Gateways and ListenerSets have in common.
-type conditionsOnly struct {
-	Conditions []metav1.Condition `json:"conditions"`
+// commonStatus is the part of the status that Gateways and ListenerSets have in common.
+type commonStatus struct {
+	Conditions []metav1.Condition         `json:"conditions"`
+	Listeners  []gatewayv1.ListenerStatus `json:"listeners,omitempty"`
 }
 
 // appendReset appends the status of a new object, if obj has another status that this controller wrote. Conditions with a domain
 // are other programs', and stay.
 func appendReset(out []gateways.Status, obj *api.Dynamic) []gateways.Status {
-	var old conditionsOnly
+	var old commonStatus
 	_ = routes.Decode(obj.Content["status"], &old) // the other fields are dropped
 	accepted := string(gatewayv1.GatewayConditionAccepted)
 	if !writtenHere(obj) || apimeta.IsStatusConditionPresentAndEqual(old.Conditions, accepted, metav1.ConditionUnknown) {
@@ -62,5 +63,5 @@ func appendReset(out []gateways.Status, obj *api.Dynamic) []gateways.Status {
 			Type: kind, Status: metav1.ConditionUnknown, Reason: string(gatewayv1.GatewayReasonPending), Message: "Waiting for controller",
 		})
 	}
-	return append(out, gateways.Status{Object: obj, Value: conditionsOnly{list}})
+	return append(out, gateways.Status{Object: obj, Value: commonStatus{list, gateways.IdleListeners(obj)}})
 }

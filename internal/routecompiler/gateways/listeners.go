@@ -319,11 +319,18 @@ func (m *Model) listener(p *parent, spec *gatewayv1.Listener) *Listener {
 	l.readKinds(allowed.Kinds)
 	from := ptr.Deref(allowed.Namespaces, gatewayv1.RouteNamespaces{})
 	l.allowed = newNamespaces(p.object.Namespace, ptr.Deref(from.From, gatewayv1.NamespacesFromSame), from.Selector)
-	l.Protection = m.protections.Of(protections.Subject{Kind: p.kind, Object: p.object, Section: l.Name, GatewayNamespace: g.Namespace})
-	if p.kind == kindSet && l.Protection == "" {
-		l.Protection = m.protections.Of(protections.Subject{Kind: kindGateway, Object: g.Object, Section: l.Name})
-	}
+	l.Protection = m.protectionOf(p, l.Name)
 	return l
+}
+
+// protectionOf returns the name of another implementation's policy for a listener, or "".
+func (m *Model) protectionOf(p *parent, listener string) string {
+	g := p.gateway
+	name := m.protections.Of(protections.Subject{Kind: p.kind, Object: p.object, Section: listener, GatewayNamespace: g.Namespace})
+	if p.kind == kindSet && name == "" {
+		return m.protections.Of(protections.Subject{Kind: kindGateway, Object: g.Object, Section: listener})
+	}
+	return name
 }
 
 // protectingOption matches the TLS options by which other implementations demand client certificates.

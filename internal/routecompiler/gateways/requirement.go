@@ -3,6 +3,8 @@ package gateways
 import (
 	"slices"
 
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
 )
@@ -41,6 +43,37 @@ func Requirements(obj *api.Dynamic) (names []string) {
 		}
 	}
 	return names
+}
+
+// IdleListeners returns the entries of status.listeners for a Gateway or a ListenerSet whose listeners are not read. They have only
+// the requirements, which must outlast that time. protected has the listeners that a policy protects at present.
+func IdleListeners(obj *api.Dynamic, protected ...string) (out []gatewayv1.ListenerStatus) {
+	required := append(Requirements(obj), protected...)
+	if len(required) == 0 {
+		return nil
+	}
+	var old []gatewayv1.ListenerStatus
+	_ = routes.Decode(member[any](obj.Content["status"], "listeners"), &old) // what cannot be read is replaced
+	for _, name := range ListenerNames(obj) {
+		if slices.Contains(required, name) {
+			list := withNegative(nil, conditionRequired, Requirement{Required: true}.condition(""))
+			out = append(out, gatewayv1.ListenerStatus{
+				Name:           gatewayv1.SectionName(name),
+				SupportedKinds: []gatewayv1.RouteGroupKind{},
+				Conditions:     conditions(obj, listenerConditions(old, name), list),
+			})
+		}
+	}
+	return out
+}
+
+// idleListeners returns nil if the parent's listeners were read.
+func (m *Model) idleListeners(p *parent) []gatewayv1.ListenerStatus {
+	if len(p.listeners) > 0 {
+		return nil
+	}
+	protected := slices.DeleteFunc(ListenerNames(p.object), func(name string) bool { return m.protectionOf(p, name) == "" })
+	return IdleListeners(p.object, protected...)
 }
 
 // member returns a field of a decoded JSON object, or the zero value.

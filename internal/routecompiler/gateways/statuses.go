@@ -259,12 +259,9 @@ func (m *Model) gatewayStatus(g *Resolved, old gatewayv1.GatewayStatus, attached
 	for _, a := range g.Assigned {
 		status.Addresses = append(status.Addresses, gatewayv1.GatewayStatusAddress{Type: new(gatewayv1.IPAddressType), Value: a.String()})
 	}
+	status.Listeners = m.idleListeners(g.own)
 	for _, l := range g.own.listeners {
-		var before []metav1.Condition
-		if i := slices.IndexFunc(old.Listeners, func(s gatewayv1.ListenerStatus) bool { return string(s.Name) == l.Name }); i >= 0 {
-			before = old.Listeners[i].Conditions
-		}
-		status.Listeners = append(status.Listeners, m.listenerStatus(l, before, attached[l]))
+		status.Listeners = append(status.Listeners, m.listenerStatus(l, listenerConditions(old.Listeners, l.Name), attached[l]))
 	}
 	var sets int32
 	for _, p := range g.sets {
@@ -279,6 +276,13 @@ func (m *Model) gatewayStatus(g *Resolved, old gatewayv1.GatewayStatus, attached
 	return status
 }
 
+func listenerConditions(list []gatewayv1.ListenerStatus, name string) []metav1.Condition {
+	if i := slices.IndexFunc(list, func(s gatewayv1.ListenerStatus) bool { return string(s.Name) == name }); i >= 0 {
+		return list[i].Conditions
+	}
+	return nil
+}
+
 func (p *parent) setRefusal() routes.Fault {
 	if p.refusal.Exists() || slices.ContainsFunc(p.listeners, func(l *Listener) bool { return !l.fault().Exists() }) {
 		return p.refusal
@@ -288,6 +292,9 @@ func (p *parent) setRefusal() routes.Fault {
 
 func (m *Model) setStatus(p *parent, old gatewayv1.ListenerSetStatus, attached map[*Listener]int32) gatewayv1.ListenerSetStatus {
 	var status gatewayv1.ListenerSetStatus
+	for _, idle := range m.idleListeners(p) {
+		status.Listeners = append(status.Listeners, gatewayv1.ListenerEntryStatus(idle))
+	}
 	var sockets []*Socket
 	for _, l := range p.listeners {
 		var before []metav1.Condition

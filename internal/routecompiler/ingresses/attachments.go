@@ -384,13 +384,22 @@ func (b *gatewayBuilder) winners(name string, list []candidate) []candidate {
 		switch {
 		case !taken:
 			first[c.match.Key] = c
-			out = append(out, c)
 		case winner.from != c.from && winner.written == c.written:
 			b.problems.add(c.from.ingress, reasonConflict, "%q is already in the older %s %s/%s with the same match, which is served "+
 				"instead; remove one of them", location(name, c.Path), winner.Source.Kind, winner.Source.Namespace, winner.Source.Name)
 		}
+		if !taken || c.staysBehind(winner) {
+			out = append(out, c)
+		}
 	}
 	return out
+}
+
+// staysBehind reports whether a candidate is needed although another has the same match. The winner's namespace can make ingressd
+// skip its routes, by costly expressions. The requests that the candidate refuses must not reach a wider route then.
+func (c candidate) staysBehind(winner candidate) bool {
+	refuses := c.from.mightRefuse() || len(c.Backends) == 0
+	return refuses && c.from.Namespace != winner.from.Namespace
 }
 
 // warnOfSharing tells the routes of a host if another namespace uses it without the owner's consent.

@@ -295,3 +295,48 @@ func TestReplacingTheGatewayOpensNoRoute(t *testing.T) {
 	c.apply(edge(twoListeners))
 	c.expectProtections("on the new Gateway", "503 503")
 }
+
+func TestListenerRequiresProtectionAfterAnOutage(t *testing.T) {
+	const (
+		withSets = "allowedListeners: {namespaces: {from: All}}"
+		onSet    = "HTTPRoute a/app: parentRefs: [{kind: ListenerSet, name: own}], rules: [{" + toWeb + "}]"
+		set      = "ListenerSet a/own: parentRef: {name: edge, namespace: net}, " +
+			"listeners: [{name: l, port: 80, protocol: HTTP, hostname: x}]"
+	)
+	valid := edge(twoListeners, withSets)
+	invalid := edge(twoListeners, withSets, "infrastructure: {parametersRef: {group: gateway.envoyproxy.io, kind: EnvoyProxy, name: gone}}")
+	for _, tt := range []struct{ name, first, later string }{
+		{"the parameters go with the policy", valid, invalid},
+		{"the Gateway was never valid", invalid, invalid},
+		{"the ListenerSet is not allowed", valid, edge(twoListeners)},
+	} {
+		c := newGatewayCluster(t)
+		c.apply(tt.first, set, onSet, "SecurityPolicy a/p: oidc: {}, targetRef: {kind: ListenerSet, name: own}")
+		c.settle()
+		c.drop("SecurityPolicy a/p")
+		c.apply(tt.later)
+		c.settle()
+		c.apply(valid)
+		c.expectProtections(tt.name, "503")
+	}
+
+	c := newGatewayCluster(t)
+	c.apply(valid, plainApp, "SecurityPolicy net/p: oidc: {}, targetRef: {kind: Gateway, name: edge, sectionName: b}")
+	c.settle()
+	c.drop("SecurityPolicy net/p")
+	c.settings(`{ingress: "false"}`)
+	c.settle()
+	c.settings("{}")
+	c.expectProtections("the ingress was off", "open 503")
+}
+
+// ingressd skips a namespace whose expressions cost too much, so /admin would then go to the owner's open route.
+func TestAnotherNamespaceRemovesNoProtectedRoute(t *testing.T) {
+	const admin = onEdge + ", hostnames: [x], rules: [{matches: [{path: {value: /admin}}], " + toWeb + "}]"
+	c := newGatewayCluster(t)
+	c.apply(edge("{name: a, port: 80, protocol: HTTP, "+fromAll+"}"), "HTTPRoute b/old: "+admin)
+	c.apply(plainApp, "HTTPRoute a/admin: annotations: {"+singleSignOn+"}, "+admin)
+	if got, want := protectionSummary(c.settle().Config), "open sso open"; got != want {
+		t.Errorf("the routes demand %q, want %q", got, want)
+	}
+}
