@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -56,6 +57,12 @@ type conn struct {
 	framing framing
 	// serverName is nil without TLS. It must not be called before the handshake.
 	serverName func() string
+
+	start          string // the first bytes, up to the length of clientPreface
+	http2          atomic.Bool
+	received, sent frames
+	lastStream     uint32
+	dropped        bool // guarded by server.unfinished.mu
 }
 
 // connKey is the key of the conn in a request's context.
@@ -93,6 +100,7 @@ func (c *conn) Read(p []byte) (int, error) {
 		}
 	}
 	n, err := c.Conn.Read(p)
+	c.scanReceived(p[:n])
 	n = c.framing.scan(p[:n])
 	if n == 0 && c.framing.state == refused {
 		return 0, errAmbiguous
@@ -105,12 +113,15 @@ func (c *conn) Write(p []byte) (int, error) {
 	if err := c.SetWriteDeadline(time.Now().Add(stallTimeout)); err != nil {
 		return 0, err
 	}
-	return c.Conn.Write(p)
+	n, err := c.Conn.Write(p)
+	c.scanSent(p[:n])
+	return n, err
 }
 
 // Close implements net.Conn.
 func (c *conn) Close() error {
 	err := c.Conn.Close()
+	c.server.unfinished.drop(c)
 	c.server.mu.Lock()
 	defer c.server.mu.Unlock()
 	if c.owner != nil && c.server.conns[c] {

@@ -47,6 +47,7 @@ type Server struct {
 	handlers           atomic.Int64 // that are running
 	streams            streams      // of the Ports
 	allStreams         atomic.Int64
+	unfinished         unfinished
 	pool               connlimit.Pool
 	accepting, workers sync.WaitGroup
 

@@ -1,0 +1,152 @@
+package server
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"sync"
+
+	"github.com/wherry-project/wherry/internal/base/connlimit"
+)
+
+// maxUnfinished leaves room for refusals while maxAllStreams requests are served.
+const maxUnfinished = maxAllStreams + 2048
+
+// From RFC 9113.
+const (
+	clientPreface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+	frameData     = 0
+	frameHeaders  = 1
+	frameReset    = 3
+	flagEndStream = 1
+)
+
+// frames follows the HTTP/2 frames of one direction.
+type frames struct {
+	header [9]byte
+	filled int // bytes of header
+	skip   int // bytes before the next header
+}
+
+// scan takes the next bytes, and calls found for each frame that begins in them.
+func (f *frames) scan(p []byte, found func(kind, flags byte, stream uint32)) {
+	for len(p) > f.skip {
+		n := copy(f.header[f.filled:], p[f.skip:])
+		p = p[f.skip+n:]
+		f.skip = 0
+		f.filled += n
+		if f.filled == len(f.header) {
+			f.filled = 0
+			f.skip = int(binary.BigEndian.Uint32(f.header[:]) >> 8)
+			found(f.header[3], f.header[4], binary.BigEndian.Uint32(f.header[5:])&^(1<<31))
+		}
+	}
+	f.skip -= len(p)
+}
+
+// scanReceived notes the streams that the client opens and resets.
+func (c *conn) scanReceived(p []byte) {
+	if !c.http2.Load() {
+		n := min(len(p), len(clientPreface)-len(c.start))
+		c.start += string(p[:n])
+		if c.start != clientPreface {
+			return
+		}
+		p = p[n:]
+		c.http2.Store(true)
+	}
+	c.received.scan(p, func(kind, _ byte, stream uint32) {
+		switch {
+		case kind == frameReset:
+			c.server.unfinished.finish(c, stream)
+		case kind == frameHeaders && stream > c.lastStream:
+			c.lastStream = stream
+			if excess := c.server.unfinished.add(c, stream); excess != nil {
+				_ = excess.socket.Close() // the connection's goroutine sees the error
+			}
+		}
+	})
+}
+
+// scanSent notes the streams that the server ends.
+func (c *conn) scanSent(p []byte) {
+	if !c.http2.Load() {
+		return
+	}
+	c.sent.scan(p, func(kind, flags byte, stream uint32) {
+		isLast := (kind == frameData || kind == frameHeaders) && flags&flagEndStream != 0
+		if isLast || kind == frameReset {
+			c.server.unfinished.finish(c, stream)
+		}
+	})
+}
+
+// unfinished bounds the HTTP/2 requests whose responses have not been sent. Handlers cannot count them: net/http holds a request
+// after its handler has returned, and also one that it has refused itself, for as long as the client does not read.
+type unfinished struct {
+	mu    sync.Mutex
+	total int
+	conns map[*conn]map[uint32]bool
+}
+
+// add registers a stream. Above the limit, it returns the connection to close: the fullest of the client with the most streams.
+func (u *unfinished) add(c *conn, stream uint32) (excess *conn) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if c.dropped {
+		return nil
+	}
+	if u.conns == nil {
+		u.conns = map[*conn]map[uint32]bool{}
+	}
+	if u.conns[c] == nil {
+		u.conns[c] = map[uint32]bool{}
+	}
+	u.conns[c][stream] = true
+	u.total++
+	if u.total <= maxUnfinished {
+		return nil
+	}
+	excess = u.fullestLocked()
+	u.dropLocked(excess)
+	return excess
+}
+
+func (u *unfinished) fullestLocked() (fullest *conn) {
+	counts := map[netip.Prefix]int{}
+	var largest netip.Prefix
+	for c, streams := range u.conns {
+		client := connlimit.ClientOf(c.socket.RemoteAddr())
+		counts[client] += len(streams)
+		if counts[client] > counts[largest] {
+			largest = client
+		}
+	}
+	for c, streams := range u.conns {
+		if len(streams) > len(u.conns[fullest]) && connlimit.ClientOf(c.socket.RemoteAddr()) == largest {
+			fullest = c
+		}
+	}
+	return fullest
+}
+
+func (u *unfinished) finish(c *conn, stream uint32) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.conns[c][stream] {
+		delete(u.conns[c], stream)
+		u.total--
+	}
+}
+
+// drop unregisters a connection for good.
+func (u *unfinished) drop(c *conn) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.dropLocked(c)
+}
+
+func (u *unfinished) dropLocked(c *conn) {
+	c.dropped = true
+	u.total -= len(u.conns[c])
+	delete(u.conns, c)
+}

@@ -1,0 +1,71 @@
+package server
+
+import (
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"testing"
+)
+
+func TestUnreadResponsesAreLimited(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	served := make(chan error)
+	go func() {
+		served <- new(Server).Serve(t.Context(), slog.New(slog.DiscardHandler), Port{Listener: l, Handler: http.NotFoundHandler()})
+	}()
+	t.Cleanup(func() {
+		if err := <-served; err != nil {
+			t.Error(err)
+		}
+	})
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+l.Addr().String(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	connect := func(window int) *http.ClientConn {
+		transport := &http.Transport{Protocols: new(http.Protocols), HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: window}}
+		transport.Protocols.SetUnencryptedHTTP2(true)
+		c, err := transport.NewClientConn(t.Context(), "http", request.Host)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close() })
+		return c
+	}
+	get := func(c *http.ClientConn) io.ReadCloser {
+		response, err := c.RoundTrip(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return response.Body
+	}
+
+	// These clients have had more requests than any other, but have read or canceled them.
+	reader, canceler := connect(1<<20), connect(1)
+	for range 200 {
+		if _, err := io.ReadAll(get(reader)); err != nil {
+			t.Fatal(err)
+		}
+		get(canceler).Close()
+	}
+	var unread io.Reader
+	fullest := connect(1)
+	for range 100 {
+		unread = get(fullest)
+	}
+	for range maxUnfinished/64 - 1 {
+		c := connect(1)
+		for range 64 {
+			get(c)
+		}
+	}
+	if _, err := io.ReadAll(unread); err == nil {
+		t.Error("the connection with the most unread responses is still open")
+	}
+	get(reader)
+	get(canceler)
+}
