@@ -41,6 +41,7 @@ const (
 // cost loses a connection. A Budget is safe for concurrent use.
 type Budget struct {
 	limit int64
+	heap  func() int64
 	// untrusted maps local addresses to *conn. Each connection has its own *net.TCPAddr, which net/http and gRPC pass to handlers.
 	untrusted sync.Map
 
@@ -48,6 +49,10 @@ type Budget struct {
 	used    int64
 	clock   int64 // the sum of all charges so far, which measures the age of connections
 	clients map[netip.Prefix]*client
+	// baseline is the size of the heap that untrusted connections do not explain.
+	baseline int64
+	// reclaimed is closed when reclaim ends. It is nil unless reclaim runs.
+	reclaimed chan struct{}
 }
 
 // client holds the untrusted connections from one IPv4 address or IPv6 /64.
@@ -57,7 +62,9 @@ type client struct {
 }
 
 // New returns a Budget of limit bytes.
-func New(limit int64) *Budget { return &Budget{limit: limit, clients: map[netip.Prefix]*client{}} }
+func New(limit int64) *Budget {
+	return &Budget{limit: limit, heap: liveHeap, clients: map[netip.Prefix]*client{}}
+}
 
 // Listener returns a listener whose connections are charged to b. l must accept TCP connections.
 func (b *Budget) Listener(l net.Listener) net.Listener { return listener{l, b} }
@@ -133,7 +140,7 @@ func (l listener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	b := l.budget
-	c := &conn{Conn: raw, budget: b, from: connlimit.ClientOf(raw.RemoteAddr()), dense: denseBytes}
+	c := &conn{Conn: raw, budget: b, from: connlimit.ClientOf(raw.RemoteAddr()), dense: denseBytes, done: make(chan struct{})}
 	b.untrusted.Store(c.LocalAddr(), c)
 	b.mu.Lock()
 	c.accepted = b.clock
@@ -152,6 +159,7 @@ type conn struct {
 	from   netip.Prefix
 	// released means that the connection no longer counts, and evicted that the budget has closed it.
 	released, evicted atomic.Bool
+	done              chan struct{} // closed on release
 
 	// These are guarded by budget.mu.
 	accepted, cost int64
@@ -165,6 +173,7 @@ func (c *conn) charge(memory, transferred int) {
 	if c.released.Load() {
 		return
 	}
+	c.awaitHeap()
 	for _, victim := range c.add(memory, transferred) {
 		victim.evict()
 	}
@@ -187,8 +196,14 @@ func (c *conn) add(memory, transferred int) (victims []*conn) {
 	b.clients[c.from].cost += cost
 	b.used += cost
 	b.clock += cost
-	for b.used > b.limit {
+	return b.shrinkLocked(b.limit)
+}
+
+// shrinkLocked releases connections until the others cost at most limit. The caller must evict the victims.
+func (b *Budget) shrinkLocked(limit int64) (victims []*conn) {
+	for b.used > limit {
 		victim := b.victimLocked()
+		victim.evicted.Store(true) // before its paused goroutines continue
 		victim.releaseLocked()
 		victims = append(victims, victim)
 	}
@@ -212,6 +227,7 @@ func (c *conn) releaseLocked() {
 	if c.released.Swap(true) {
 		return
 	}
+	close(c.done)
 	if c.retirement != nil {
 		c.retirement.Stop()
 	}
@@ -229,6 +245,9 @@ func (c *conn) releaseLocked() {
 func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	c.charge(n, n)
+	if c.evicted.Load() {
+		return 0, net.ErrClosed
+	}
 	return n, err
 }
 

@@ -118,3 +118,27 @@ func TestMonitorIsDisconnectedBetweenChecks(t *testing.T) {
 		}
 	})
 }
+
+func TestGrowingHeap(t *testing.T) {
+	for _, causedByFlood := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			b := New(128 << 20)
+			user, flood := connect(t, b, "192.0.2.1"), connect(t, b, "192.0.2.2")
+			flood.send(128 << 10)
+			b.heap = func() int64 {
+				if causedByFlood && flood.closed.Load() {
+					return 0
+				}
+				return 1 << 30
+			}
+			user.send(5 << 10)
+			if user.closed.Load() || !flood.closed.Load() {
+				t.Errorf("caused by the flood=%t: user closed=%t, flood closed=%t", causedByFlood, user.closed.Load(), flood.closed.Load())
+			}
+			user.send(4 << 20)
+			if !b.Request(user.ctx, nil) {
+				t.Errorf("caused by the flood=%t: a large request was refused after the heap had stopped growing", causedByFlood)
+			}
+		})
+	}
+}

@@ -3,6 +3,7 @@ package connbudget
 import (
 	"errors"
 	"io"
+	"net"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
@@ -26,6 +27,9 @@ type chargedStream struct {
 func (s chargedStream) SendMsg(m any) error {
 	if message, ok := m.(proto.Message); ok && !s.conn.released.Load() {
 		s.conn.charge(proto.Size(message), 0)
+	}
+	if s.conn.evicted.Load() {
+		return net.ErrClosed
 	}
 	return s.ServerStream.SendMsg(m)
 }

@@ -1,0 +1,77 @@
+package connbudget
+
+import (
+	"runtime"
+	"runtime/metrics"
+	"time"
+)
+
+// Costs are estimates, and a client can make them wrong by a factor of hundreds: for example, net/http and gRPC expand compressed
+// headers and queue a refusal without calling a handler. So the budget also watches the real heap.
+const (
+	// maxGrowth is how far the heap may exceed its baseline. A large heap may grow by half.
+	maxGrowth = 128 << 20
+	// spared is the total cost that a growing heap leaves undisturbed: a few handshakes.
+	spared = 1 << 20
+	// teardown is the time that the servers get to drop the memory of closed connections.
+	teardown = 50 * time.Millisecond
+)
+
+// liveHeap returns the bytes of the stacks, and of the objects that survived the last collection.
+func liveHeap() int64 {
+	s := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
+	metrics.Read(s)
+	return int64(s[0].Value.Uint64() + s[1].Value.Uint64())
+}
+
+func (b *Budget) hasGrownLocked(heap int64) bool {
+	return heap-b.baseline > max(maxGrowth, b.baseline/2)
+}
+
+// awaitHeap starts reclaim if the heap has grown, and pauses the connection until reclaim has ended or closed it.
+func (c *conn) awaitHeap() {
+	b := c.budget
+	heap := b.heap()
+	b.mu.Lock()
+	b.baseline = min(b.baseline, heap)
+	if b.reclaimed == nil && b.hasGrownLocked(heap) {
+		b.reclaimed = make(chan struct{})
+		go b.reclaim(b.used) // the caller's goroutine would keep its own connection's memory alive
+	}
+	reclaimed := b.reclaimed
+	pause := reclaimed != nil && b.used > spared
+	b.mu.Unlock()
+	if pause {
+		select {
+		case <-reclaimed:
+		case <-c.done:
+		}
+	}
+}
+
+// reclaim closes more and more connections until the heap has shrunk. Growth that outlasts them has another cause, and raises the
+// baseline. used is the cost of all connections.
+func (b *Budget) reclaim(used int64) {
+	for {
+		runtime.GC() // a sync.Pool holds its buffers for two collections
+		time.Sleep(teardown)
+		runtime.GC()
+		heap := b.heap()
+		b.mu.Lock()
+		if used <= spared {
+			b.baseline = heap
+		}
+		if !b.hasGrownLocked(heap) {
+			close(b.reclaimed)
+			b.reclaimed = nil
+			b.mu.Unlock()
+			return
+		}
+		used = max(used/4, spared)
+		victims := b.shrinkLocked(used)
+		b.mu.Unlock()
+		for _, victim := range victims {
+			victim.evict()
+		}
+	}
+}
