@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
@@ -281,5 +282,119 @@ func TestAnonymousListsAreNotDecoded(t *testing.T) {
 	}
 	if err := relay(10001); !strings.Contains(fmt.Sprint(err), "more than 10000 elements") {
 		t.Errorf("10,001 elements: got %v, want a refusal before decoding", err)
+	}
+}
+
+// net/http joins the cookies of a request, refuses it without calling a handler, and holds it until the client reads the refusal.
+func TestUnreadRefusalsAreLimited(t *testing.T) {
+	h := newHost(t, "c1")
+	h.runInProcess(func(*memberconfig.Config) {})
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, newAnonymous(t, h).url, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	request.Header.Set("Te", "invalid")
+	request.Header["Cookie"] = slices.Repeat([]string{strings.Repeat("a", 3500)}, 70)
+	transport := &http.Transport{
+		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true},
+		ForceAttemptHTTP2: true,
+		HTTP2:             &http.HTTP2Config{MaxReceiveBufferPerStream: 1},
+	}
+	var conns []*http.ClientConn
+	for range 5 {
+		conn, err := transport.NewClientConn(t.Context(), "https", request.Host)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		conns = append(conns, conn)
+	}
+	for i := range 4000 {
+		response, err := conns[i%len(conns)].RoundTrip(request)
+		if err != nil && i == 0 {
+			t.Fatal(err)
+		}
+		if err != nil {
+			return
+		}
+		defer response.Body.Close()
+	}
+	t.Error("the server holds 1 GB of refused requests, want a closed connection")
+}
+
+func TestLargeObjectsNeedARole(t *testing.T) {
+	h := newHost(t, "c1")
+	tokens := filepath.Join(h.dir, "tokens.csv")
+	const pod = "the-token-of-a-default-pod"
+	if err := os.WriteFile(tokens, []byte(pod+",pod,1,system:serviceaccounts\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	h.runInProcess(func(c *memberconfig.Config) { c.TokenAuthFile = tokens })
+	client := newAnonymous(t, h)
+	send := func(call string, body []byte) string {
+		return fmt.Sprint(client.send(t.Context(), call, "authorization", "Bearer "+pod, body))
+	}
+	const post = "POST /apis/authentication.k8s.io/v1/selfsubjectreviews"
+	testkit.Eventually(t, patience, func() error {
+		if got := send(post, []byte("{}")); got != "status 201" {
+			return errors.New(got)
+		}
+		return nil
+	})
+	large := "{}" + strings.Repeat(" ", 32<<10)
+	if got := send(post, []byte(large)); got != "status 413" {
+		t.Errorf("a large review over HTTPS: got %s, want status 413", got)
+	}
+	list := &wherryv1.ListRequest{Target: &wherryv1.Target{Version: "v1", Resource: "pods"}, Selection: &wherryv1.Selection{Labels: large}}
+	create := &wherryv1.CreateRequest{
+		Target: &wherryv1.Target{Group: "authentication.k8s.io", Version: "v1", Resource: "selfsubjectreviews"},
+		Object: &wherryv1.Object{Content: &wherryv1.Object_Json{Json: large}},
+	}
+	for _, tt := range []struct {
+		call, want string
+		request    proto.Message
+	}{
+		{wherryv1.Resources_Create_FullMethodName, "limit is", create},
+		{wherryv1.Resources_List_FullMethodName, "limit is", list},
+		{wherryv1.Resources_Apply_FullMethodName, "has no role", &wherryv1.ApplyRequest{Manifest: large}},
+	} {
+		body, err := proto.Marshal(tt.request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := send(tt.call, body); !strings.Contains(got, tt.want) {
+			t.Errorf("%s: got %s, want %q", tt.call, got, tt.want)
+		}
+	}
+}
+
+// To record the object of a refused call, controld would have to decode it, and an empty container of two bytes takes 400.
+func TestAuditDecodesNoAnonymousObject(t *testing.T) {
+	h := newHost(t, "c1")
+	policy, log := filepath.Join(h.dir, "policy.yaml"), filepath.Join(h.dir, "audit.log")
+	if err := os.WriteFile(policy, []byte("apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Request}]"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	h.runInProcess(func(c *memberconfig.Config) {
+		c.AuditPolicy = policy
+		c.AuditLog = log
+	})
+	pod := &wherryv1.Object_Protobuf{Protobuf: &anypb.Any{TypeUrl: "type.googleapis.com/k8s.io.api.core.v1.Pod"}}
+	_, err := wherryv1.NewResourcesClient(newAnonymous(t, h).grpc).Create(t.Context(), &wherryv1.CreateRequest{
+		Target: &wherryv1.Target{Version: "v1", Resource: "pods"},
+		Object: &wherryv1.Object{Content: pod},
+	})
+	if status.Code(err) != codes.Unauthenticated {
+		t.Fatalf("got %v, want Unauthenticated", err)
+	}
+	var text []byte
+	testkit.Eventually(t, patience, func() error {
+		if text, err = os.ReadFile(log); err == nil && !bytes.Contains(text, []byte("ResponseComplete")) {
+			return errors.New("the call is not recorded")
+		}
+		return err
+	})
+	if bytes.Contains(text, []byte("requestObject")) {
+		t.Errorf("the log has the object: %s", text)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/kubeapi/render"
 )
@@ -30,6 +31,9 @@ func (h *objectHandler) decode(c *call, k *api.Kind, validation string) (runtime
 	}
 	media, err := mediaType(c.r)
 	if err != nil {
+		return nil, err
+	}
+	if err := authz.CheckSize(c.path.Target, len(c.sent)); err != nil {
 		return nil, err
 	}
 	if err := k.CheckDepth(media, c.sent); err != nil {

@@ -112,10 +112,13 @@ func (a *application) run(ctx context.Context, manifest string, send func(*wherr
 }
 
 // parseInTurn parses only one large manifest at a time. The trees of YAML take up to 300 times the size of its text, and
-// nothing can be authorized before.
+// no object can be authorized before.
 func (a *application) parseInTurn(ctx context.Context, manifest string) ([]documents.Object, error) {
 	if len(manifest) <= smallManifest {
 		return parse(manifest)
+	}
+	if !a.server.HasRole(a.user) {
+		return nil, apierr.New(apierr.ErrForbidden, "user %q has no role; ask an administrator for one", a.user.Name)
 	}
 	select {
 	case a.parser <- struct{}{}:

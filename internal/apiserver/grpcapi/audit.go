@@ -60,14 +60,9 @@ func (a Auditor) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	// This fails only if the client is gone; then the header does not matter.
 	_ = grpc.SetHeader(ctx, metadata.Pairs("audit-id", call.ID))
 	e := a.Log.Begin(call)
-	if e.Wants(audit.Request) {
-		if r, ok := req.(interface{ GetObject() *wherryv1.Object }); ok {
-			a.recordObject(r.GetObject(), e.Request)
-		}
-	}
 	resp, err := next(audit.NewContext(ctx, e), req)
 	if r, ok := resp.(interface{ GetObject() *wherryv1.Object }); ok && err == nil && e.Wants(audit.RequestResponse) {
-		a.recordObject(r.GetObject(), e.Response)
+		a.recordResponse(e, r.GetObject())
 	}
 	end(e, err)
 	return resp, err
@@ -219,11 +214,11 @@ func (a Auditor) versioned(t api.Target) *api.Target {
 	return &t
 }
 
-func (a Auditor) recordObject(obj *wherryv1.Object, into func(any)) {
+func (a Auditor) recordResponse(e *audit.Entry, obj *wherryv1.Object) {
 	if text := []byte(obj.GetJson()); json.Valid(text) {
-		into(json.RawMessage(text))
+		e.Response(json.RawMessage(text))
 	} else if o, err := a.Catalog.Kinds().ObjectOf(obj.GetProtobuf()); err == nil {
-		into(o)
+		e.Response(o)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
+	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -130,7 +131,7 @@ func (g *Service) Create(ctx context.Context, r *wherryv1.CreateRequest) (*wherr
 		return nil, err
 	}
 	o := writeOptions(r.GetOptions(), r.GetValidateOnly())
-	obj, warnings, err := g.decodeFor(c, "create", r.GetObject(), o.FieldValidation)
+	obj, warnings, err := g.decodeFor(ctx, c, "create", r.GetObject(), o.FieldValidation)
 	if err != nil {
 		return nil, err
 	}
@@ -142,12 +143,21 @@ func (g *Service) Create(ctx context.Context, r *wherryv1.CreateRequest) (*wherr
 	return &wherryv1.CreateResponse{Object: object, Warnings: append(warnings, v.Warnings...)}, err
 }
 
-// decodeFor decodes the object of a write, unless the user may not make the write: decoding costs far more than sending.
-func (g *Service) decodeFor(c call, verb string, o *wherryv1.Object, validation string) (runtime.Object, []string, error) {
+// decodeFor decodes and audits the object of a write, unless the user may not make the write: decoding costs far more than sending.
+func (g *Service) decodeFor(
+	ctx context.Context, c call, verb string, o *wherryv1.Object, validation string,
+) (runtime.Object, []string, error) {
 	if err := g.s.Authorize(c.user, c.target, verb); err != nil {
 		return nil, nil, err
 	}
-	return decode(g.s.Kinds(), c.target, o, validation)
+	if err := authz.CheckSize(c.target, len(o.GetJson())+len(o.GetProtobuf().GetValue())); err != nil {
+		return nil, nil, err
+	}
+	obj, warnings, err := decode(g.s.Kinds(), c.target, o, validation)
+	if err == nil {
+		audit.FromContext(ctx).Request(obj)
+	}
+	return obj, warnings, err
 }
 
 // withStatusKind sets the kind of a Status, with which some subresources answer.
@@ -165,7 +175,7 @@ func (g *Service) Update(ctx context.Context, r *wherryv1.UpdateRequest) (*wherr
 		return nil, err
 	}
 	o := writeOptions(r.GetOptions(), r.GetValidateOnly())
-	obj, warnings, err := g.decodeFor(c, "update", r.GetObject(), o.FieldValidation)
+	obj, warnings, err := g.decodeFor(ctx, c, "update", r.GetObject(), o.FieldValidation)
 	if err != nil {
 		return nil, err
 	}
