@@ -8,8 +8,9 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // socket is a connection that always has data. As a listener it accepts itself.
@@ -102,7 +103,7 @@ func TestFloodDisplacesNoHandshake(t *testing.T) {
 }
 
 func TestMonitorIsDisconnectedBetweenChecks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		b := New(128 << 20)
 		monitor, user := connect(t, b, "192.0.2.1"), connect(t, b, "192.0.2.2")
 		for i := range retireAfter + 1 {
@@ -121,7 +122,7 @@ func TestMonitorIsDisconnectedBetweenChecks(t *testing.T) {
 
 func TestGrowingHeap(t *testing.T) {
 	for _, causedByFlood := range []bool{true, false} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			b := New(128 << 20)
 			user, flood := connect(t, b, "192.0.2.1"), connect(t, b, "192.0.2.2")
 			flood.send(128 << 10)
