@@ -167,7 +167,8 @@ func (s *step) checkReported(w *writer, firstNumber int) {
 		// A claim's own volume may return before the walk has read it: from the trash, or after a restored state has forgotten it.
 		// Then checkJump demands the former rows, because no command has named other rows.
 		undeleted := slices.ContainsFunc(permits, func(p permit) bool { return p.name == noData })
-		isOnlyCopy := undeleted || len(permits) == 1
+		forgotten := slices.Contains(s.actions, "restore-state") || slices.Contains(s.actions, "takeover")
+		isOnlyCopy := undeleted || forgotten && len(permits) == 1
 		if pv := s.before.volume(claim); isOnlyCopy && pv != nil && pv.Name == name {
 			continue
 		}

@@ -39,7 +39,7 @@ func (r *recovery) resume() error {
 		pending := func(c corev1.PersistentVolumeClaimCondition) bool {
 			return c.Type == corev1.PersistentVolumeClaimFileSystemResizePending
 		}
-		request := fmt.Sprint(c.Name, c.Spec.Resources.Requests.Storage())
+		request := fmt.Sprint(c.Name, c.Spec.Resources.Requests.Storage(), r.freed) // a restart on a full disk was in vain
 		needsRestart := slices.ContainsFunc(c.Status.Conditions, pending) && r.app.awaitsGrowth(&c)
 		if needsRestart && !r.restarted[request] && v.checkReady(r.app) == nil {
 			r.restarted[request] = true
