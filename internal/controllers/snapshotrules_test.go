@@ -101,3 +101,14 @@ func TestWaitingSnapshotHoldsUpNoRestore(t *testing.T) {
 		w.wantProblem("first", "deleted during its restore")
 	})
 }
+
+func TestRefusedSnapshotHoldsNoClaim(t *testing.T) {
+	withSnapshots(t, func(_ *testing.T, w snapshotCluster) {
+		w.take("refused", "volumeSnapshotClassName: none")
+		w.take("taken", "")
+		w.delete("pods", "default", "db")
+		w.delete(pvcs, "default", "data")
+		pass(time.Minute)
+		w.gone(pvcs, "default", "data")
+	})
+}

@@ -62,6 +62,10 @@ func (c *controller) reconcileClaim(ctx context.Context, s *store.Snapshot, key 
 			continue
 		}
 		content, err := contentOf(s, snap)
+		isRefused := err == nil && content == nil && snapshots.Problem(snap) != ""
+		if isRefused && claim.DeletionTimestamp != nil {
+			continue
+		}
 		if err != nil || content == nil || !snapshots.Failed(content) {
 			return retryInterval, err // the snapshot's status does not show when a failure becomes final
 		}
