@@ -11,6 +11,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/backup/restic"
@@ -171,10 +172,15 @@ func chooseMissing(ctx context.Context, p *planner) error {
 
 // checkOneNamespace lets a person choose if a lost namespace had a predecessor. A GitOps tool may have created it anew, and empty.
 func checkOneNamespace(p *planner) error {
-	if p.History.Namespace != "" || len(p.saved) == 0 {
+	if p.History.Namespace != "" || len(p.saved)+len(p.copies) == 0 {
 		return nil
 	}
-	uid := p.saved[0].Saved.GetUID()
+	var uid types.UID
+	if len(p.saved) > 0 {
+		uid = p.saved[0].Saved.GetUID()
+	} else {
+		uid = p.copies[0].NamespaceUID
+	}
 	restoredBefore := len(p.copies) > 0 && !slices.ContainsFunc(p.copies, func(c points.Copy) bool { return !c.Chosen })
 	hadOthers := slices.ContainsFunc(p.History.Points, func(point points.Point) bool { return point.NamespaceUID != uid })
 	if hadOthers && !restoredBefore {

@@ -152,7 +152,8 @@ func (p *planner) make(ctx context.Context) error {
 	if namespace := p.State.Lookup(api.Key{Resource: "namespaces", Name: p.Namespace}); isDeleting(namespace) {
 		return transfers.Refuse(transfers.Busy, "namespace %s is being deleted: repeat the command when it is gone", p.Namespace)
 	}
-	if p.History.Namespace == "" && !p.forNamespace() { // before any point is offered as a choice
+	mayCreateNamespace := p.forNamespace() && !p.DataOnly // otherwise it would lack its saved labels, such as those of Pod Security
+	if p.History.Namespace == "" && !mayCreateNamespace { // before any point is offered as a choice
 		return transfers.Refuse(transfers.Missing, "namespace %s does not exist: apply its manifest, or run "+
 			"`wherry create namespace %[1]s`, and repeat the command", p.Namespace)
 	}
