@@ -21,6 +21,9 @@ import (
 // cancelTimeout limits the wait for the leader to carry out a cancellation.
 const cancelTimeout = 2 * time.Minute
 
+// cancelGrace is how long a cancellation's problem may pass by itself. A snapshot can hold a claim for half a minute.
+const cancelGrace = 45 * time.Second
+
 // CancelRestore implements wherryv1.HistoryServer.
 func (s *Server) CancelRestore(ctx context.Context, r *wherryv1.CancelRestoreRequest) (*wherryv1.CancelRestoreResponse, error) {
 	resp, err := s.cancel(ctx, r)
@@ -110,7 +113,10 @@ func (s *Server) awaitCancelled(ctx context.Context, namespace string) error {
 		if err != nil {
 			return err
 		}
-		if log.Find(func(r *restorerecord.Restore) bool { return r.Phase == restorerecord.Cancelling }) != nil {
+		if r := log.Find(func(r *restorerecord.Restore) bool { return r.Phase == restorerecord.Cancelling }); r != nil {
+			if r.Problem != "" && time.Since(r.Since) > cancelGrace {
+				return transfers.Refuse(transfers.Busy, "the cancellation is stored, and waits: %s", r.Problem)
+			}
 			continue
 		}
 		if misfenced, err := log.Misfenced(snap); err != nil || len(misfenced) == 0 {

@@ -159,6 +159,16 @@ func TestCancelRestore(t *testing.T) {
 		b.wantError(cancel(b, "data", false), "the cancellation is stored")
 		b.wantPhases(restorerecord.Cancelling)
 	})
+	runWithBackup(t, "the client learns what the leader waits for", func(b *bed, r *request) {
+		b.accepts(r)
+		time.AfterFunc(time.Second, func() {
+			b.no(restorerecord.Change(b.Context(), b.store, "shop", false, func(log *restorerecord.Log) error {
+				log.Restores[0].Problem = "the claim has a finalizer"
+				return nil
+			}))
+		})
+		b.wantError(cancel(b, "data", false), "waits: the claim has a finalizer")
+	})
 	runWithBackup(t, "a failed restore ends at once", func(b *bed, r *request) {
 		b.accepts(r)
 		b.enters(restorerecord.Failed)

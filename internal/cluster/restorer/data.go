@@ -127,7 +127,7 @@ func hasDeletedClaim(snap *store.Snapshot, namespace string, step restorerecord.
 
 // cancel gives up the unfinished transfers. It awaits an undelete that is exchanging the claims, which would otherwise leave none.
 func (a *attempt) cancel(ctx context.Context) error {
-	awaited := ""
+	var awaited, problem string
 	for i, step := range a.Plan.Steps {
 		if step.Directory != nil { // its job ends with the phase, and no node replaces a directory without its fence
 			continue
@@ -145,11 +145,15 @@ func (a *attempt) cancel(ctx context.Context) error {
 			a.Plan.Steps[i].Done = err == nil
 		case mayDeleteClaim || hasDeletedClaim(a.snap, a.namespace, step):
 			awaited = step.Claim
+			problem = cmp.Or(problem, t.Problem)
 		default:
 			if _, err := a.write.Update(ctx, claims.GiveUp(v, restorerecord.Cancelled)); err != nil {
 				return err
 			}
 		}
+	}
+	if problem != "" {
+		return errors.New(problem)
 	}
 	if awaited != "" {
 		return a.waitFor("the new claim " + awaited)

@@ -42,7 +42,7 @@ func (c *controller) deleteClaim(ctx context.Context, s *store.Snapshot, o obser
 		next.Finalizers = slices.DeleteFunc(next.Finalizers, func(name string) bool { return name == claims.Finalizer })
 		_, err = c.write.Update(ctx, next)
 	default:
-		err = fmt.Errorf("it has the finalizers %q", claim.Finalizers)
+		err = fmt.Errorf("it has the finalizers %q: start their controllers, or remove the finalizers from the claim", claim.Finalizers)
 	}
 	if apierr.IgnoreNotFound(err) != nil {
 		return fmt.Errorf("delete the present claim %s/%s: %w", claim.Namespace, claim.Name, err)
