@@ -170,7 +170,7 @@ type call struct {
 // ServeHTTP implements http.Handler.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if !s.flight.untrusted.Request(r.Context(), r.Header) {
-		return
+		panic(http.ErrAbortHandler)
 	}
 	if r.Method != http.MethodGet {
 		growStack(false)

@@ -167,9 +167,9 @@ func (ix *index) bind(binding name, ref rbacv1.RoleRef, subjects []rbacv1.Subjec
 		default:
 			continue
 		}
-		isDefault := binding.namespace == "" && strings.HasPrefix(binding.name, "system:")
+		isFromAdministrator := binding.namespace == "" && !strings.HasPrefix(binding.name, "system:")
 		isEveryone := key == "g:system:authenticated" || key == "g:system:serviceaccounts"
-		if !isDefault || !isEveryone {
+		if isFromAdministrator || !isEveryone {
 			ix.holders[key] = true
 		}
 		if ix.grants[binding.namespace] == nil {
@@ -255,7 +255,8 @@ func (z *Authorizer) Rules(u api.User, namespace string) ([]rbacv1.PolicyRule, e
 	return out, errors.Join(missing...)
 }
 
-// HasRole reports whether u has a role in any namespace, apart from the default roles of all users and of all service accounts.
+// HasRole reports whether u has a role in any namespace. A role of all users or of all service accounts counts only if an administrator
+// has granted it for the whole cluster.
 func (z *Authorizer) HasRole(u api.User) bool {
 	if u.Has(Masters) || u.Has(Members) || u.Has(Nodes) || z.roles[u.Name] != nil {
 		return true

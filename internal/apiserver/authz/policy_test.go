@@ -299,14 +299,14 @@ func TestCheckOfAGrantIsBounded(t *testing.T) {
 }
 
 func TestHasRole(t *testing.T) {
-	s := newState(t, binding("shop", "view", "ClusterRole", "view", user("ann"), group("staff")))
+	s := newState(t, binding("shop", "view", "ClusterRole", "view", user("ann"), group("staff"), group("system:authenticated")))
 	for _, b := range Defaults(nil).ClusterRoleBindings {
 		s.put(b)
 	}
 	z := authorizer(s)
 	pod := api.User{Name: "system:serviceaccount:shop:default", Groups: []string{"system:authenticated", "system:serviceaccounts"}}
 	if z.HasRole(pod) {
-		t.Error("the default bindings count as a role")
+		t.Error("the default bindings, or a tenant's binding for everyone, count as a role")
 	}
 	for _, u := range []api.User{{Name: "ann"}, {Groups: []string{"staff"}}, {Groups: []string{Nodes}}} {
 		if !z.HasRole(u) {

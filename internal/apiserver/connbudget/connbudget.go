@@ -37,8 +37,8 @@ const (
 	retirePause = 500 * time.Millisecond
 )
 
-// Budget is the memory that the untrusted connections of its listeners share. When it is exhausted, the client with the highest
-// cost loses a connection. A Budget is safe for concurrent use.
+// Budget is the memory that the untrusted connections of its listeners share. When it is exhausted, a costly and old connection
+// is closed. A Budget is safe for concurrent use.
 type Budget struct {
 	limit int64
 	heap  func() int64
@@ -110,19 +110,16 @@ func (b *Budget) connOf(ctx context.Context) *conn {
 	return c
 }
 
-// victimLocked returns the connection to close. Among those of the costliest client it weighs cost by age, so that neither a few large
-// nor many small connections displace a new connection from the same address before it is trusted.
+// victimLocked returns the connection with the highest product of its client's cost, its own cost and its age. Each factor protects
+// a handshake from one kind of flood: from another address, from its own address, and from many addresses.
 func (b *Budget) victimLocked() (victim *conn) {
-	costliest := &client{}
-	for _, candidate := range b.clients {
-		if candidate.cost > costliest.cost {
-			costliest = candidate
-		}
-	}
-	weight := func(c *conn) float64 { return float64(c.cost) * float64(b.clock-c.accepted) }
-	for c := range costliest.conns {
-		if victim == nil || weight(c) > weight(victim) {
-			victim = c
+	highest := -1.0
+	for _, owner := range b.clients {
+		for c := range owner.conns {
+			if weight := float64(owner.cost) * float64(c.cost) * float64(b.clock-c.accepted); weight > highest {
+				highest = weight
+				victim = c
+			}
 		}
 	}
 	return victim

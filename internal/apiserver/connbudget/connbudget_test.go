@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -81,15 +82,17 @@ func TestFloodDisplacesNoHandshake(t *testing.T) {
 		count, bytes int
 	}{
 		{"another address", "192.0.2.2", 2000, 0},
+		{"many addresses", "2001:db8:N::2", 20, 0},
 		{"small connections from the same network", "2001:db8::2", 50, 0},
 		{"large connections from the same network", "2001:db8::2", 50, 128 << 10},
 	} {
 		b := New(16 << 20)
-		first := connect(t, b, tt.from)
+		address := func(n int) string { return strings.ReplaceAll(tt.from, "N", strconv.Itoa(n+1)) }
+		first := connect(t, b, address(0))
 		first.send(tt.bytes)
 		flood := func(count int) {
-			for range count {
-				connect(t, b, tt.from).send(tt.bytes)
+			for i := range count {
+				connect(t, b, address(i)).send(tt.bytes)
 			}
 		}
 		flood(600)
