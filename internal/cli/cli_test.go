@@ -319,7 +319,10 @@ func TestCommands(t *testing.T) {
 		{args: "cluster members remove c9", err: `no controld is named "c9"; there are c1, c2`},
 		{args: "cluster members remove c2",
 			out: "controld c2 removed; before it joins again, stop it and run `controld leave` there\n" +
-				"its disk still contains the cluster's keys and all Secrets: if it is not wiped, run `wherry cluster rotate-ca` and " +
+				"its disk still contains the cluster's keys and all Secrets: if it is not wiped, " +
+				"first run `wherry cluster nodes remove c2` if it was a node too, " +
+				"and `wherry backup configure` with a new login, passphrase and location if you have backups; " +
+				"then run `wherry cluster rotate-ca` and " +
 				"`wherry cluster rotate-token-key`, both also with --finish, and change the Secrets\n"},
 		{args: "cluster members remove a1", err: "is the only member that votes"},
 		{args: "cluster members demote c2", out: "controld c2 is now the standby\n"},

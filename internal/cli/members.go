@@ -114,7 +114,9 @@ func (c *clusterCommands) membersRemove() *cobra.Command {
 			fmt.Fprintf(c.Out, "controld %s removed; "+
 				"before it joins again, stop it and run `controld leave` there\n"+
 				"its disk still contains the cluster's keys and all Secrets: if it is not wiped, "+
-				"run `wherry cluster rotate-ca` and `wherry cluster rotate-token-key`, both also with --finish, "+
+				"first run `wherry cluster nodes remove %[1]s` if it was a node too, "+
+				"and `wherry backup configure` with a new login, passphrase and location if you have backups; "+
+				"then run `wherry cluster rotate-ca` and `wherry cluster rotate-token-key`, both also with --finish, "+
 				"and change the Secrets\n", args[0])
 			return nil
 		}),
