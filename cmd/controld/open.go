@@ -149,7 +149,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 	d.webhooks = webhook.New(d.dialService)
 	d.definitions = customresource.Follow(d.raft, served, d.webhooks)
 	set := d.member.Settings
-	accounts := authn.AccountsConfig{State: d.raft, Static: d.static, Issuer: d.tokenIssuer()}
+	accounts := authn.AccountsConfig{State: d.raft, Static: d.static, Issuer: d.tokenIssuer(), NodeKey: cluster.NodeKey}
 	if d.providers != nil {
 		accounts.External = d.providers
 	}

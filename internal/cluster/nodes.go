@@ -91,6 +91,15 @@ func failsOver(snap *store.Snapshot, v *corev1.PersistentVolume) bool {
 	return r.InSync && r.Unverified == 0 && r.SecondaryReady(secondary)
 }
 
+// NodeKey returns the hash of the key with which a node can connect, or "" if there is none.
+func NodeKey(snap *store.Snapshot, node string) (string, error) {
+	id, _, err := record.Read[identity](snap, identityKey(pki.Node, node))
+	if _, revoked := snap.Get(removedKey(id.Key)); revoked {
+		return "", err
+	}
+	return id.Key, err
+}
+
 // unpinNode deletes a node's pinned key and marks the key as removed. It reports whether the node
 // had a pinned key. With validateOnly it changes nothing.
 func (s *identityStore) unpinNode(ctx context.Context, name string, validateOnly bool) (bool, error) {

@@ -62,6 +62,8 @@ type AccountsConfig struct {
 	Static Tokens
 	// External authenticates the tokens of other issuers, which are valid for the API itself. It may be nil.
 	External External
+	// NodeKey is cluster.NodeKey. If it is nil, tokens outlast the key of their node.
+	NodeKey func(snap *store.Snapshot, node string) (string, error)
 	// Now returns the current time; nil means time.Now.
 	Now func() time.Time
 }
@@ -80,6 +82,9 @@ type Accounts struct {
 func NewAccounts(cfg AccountsConfig) *Accounts {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
+	}
+	if cfg.NodeKey == nil {
+		cfg.NodeKey = func(*store.Snapshot, string) (string, error) { return "", nil }
 	}
 	return &Accounts{cfg: cfg}
 }
@@ -291,7 +296,7 @@ func (a *Accounts) Review(ctx context.Context, token string, audiences []string)
 	if len(meant) == 0 {
 		return api.User{}, nil, fmt.Errorf("token audiences %q is invalid for the target audiences %q", []string(c.Audience), audiences)
 	}
-	if err := bound(snap, c.Bound, now); err != nil {
+	if err := a.bound(snap, c.Bound, now); err != nil {
 		// This member may lag behind the member that just created the account.
 		fresh, ferr := a.cfg.State.Snapshot(ctx, store.At{Level: store.Linearizable})
 		switch {
@@ -300,7 +305,7 @@ func (a *Accounts) Review(ctx context.Context, token string, audiences []string)
 		case fresh.Revision() == snap.Revision():
 			return api.User{}, nil, err
 		}
-		if err := bound(fresh, c.Bound, now); err != nil {
+		if err := a.bound(fresh, c.Bound, now); err != nil {
 			return api.User{}, nil, err
 		}
 	}
@@ -326,8 +331,8 @@ func (a *Accounts) other(ctx context.Context, token string) (u api.User, ok bool
 	return api.User{}, false, nil
 }
 
-// bound checks that all objects that a token is bound to exist.
-func bound(snap *store.Snapshot, b satoken.Bound, now time.Time) error {
+// bound checks that all objects that a token is bound to exist, and that its node has the same key.
+func (a *Accounts) bound(snap *store.Snapshot, b satoken.Bound, now time.Time) error {
 	for _, on := range []struct {
 		resource, namespace string
 		ref                 *satoken.Ref
@@ -335,7 +340,7 @@ func bound(snap *store.Snapshot, b satoken.Bound, now time.Time) error {
 		{"serviceaccounts", b.Namespace, &b.ServiceAccount}, {"secrets", b.Namespace, b.Secret},
 		{"pods", b.Namespace, b.Pod}, {"nodes", "", b.Node},
 	} {
-		// A pod's token is bound to the pod, and names the node for information only.
+		// A pod's token is bound to the pod, and outlasts the Node object.
 		informative := on.resource == "nodes" && b.Pod != nil
 		if on.ref == nil || informative {
 			continue
@@ -355,7 +360,19 @@ func bound(snap *store.Snapshot, b satoken.Bound, now time.Time) error {
 			return fmt.Errorf("the token is bound to %s %q, which has been deleted", on.resource, on.ref.Name)
 		}
 	}
-	return nil
+	return a.checkNodeKey(snap, b)
+}
+
+// checkNodeKey refuses the tokens that a removed or replaced machine may have.
+func (a *Accounts) checkNodeKey(snap *store.Snapshot, b satoken.Bound) error {
+	if b.Node == nil || b.NodeKey == "" {
+		return nil
+	}
+	key, err := a.cfg.NodeKey(snap, b.Node.Name)
+	if err == nil && key != b.NodeKey {
+		return fmt.Errorf("%w: node %q was removed or replaced", errRevoked, b.Node.Name)
+	}
+	return err
 }
 
 func userOf(c satoken.Claims) api.User {
@@ -390,6 +407,11 @@ func (a *Accounts) Issue(snap *store.Snapshot, account *corev1.ServiceAccount, r
 	b := satoken.Bound{Namespace: account.Namespace, ServiceAccount: ref}
 	if err := bind(snap, account, r.Spec.BoundObjectRef, &b); err != nil {
 		return err
+	}
+	if b.Node != nil {
+		if b.NodeKey, err = a.cfg.NodeKey(snap, b.Node.Name); err != nil {
+			return err
+		}
 	}
 	if len(r.Spec.Audiences) == 0 {
 		r.Spec.Audiences = []string{a.cfg.Issuer}

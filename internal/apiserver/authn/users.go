@@ -89,7 +89,7 @@ func (a *Accounts) local(ctx context.Context, token string, at store.At) (api.Us
 }
 
 // StillValid checks a token that this member has accepted before against this member's state. Of a service account's token it checks
-// only the key. It does not block.
+// only the signing key and the node's key. It does not block.
 func (a *Accounts) StillValid(token string) error {
 	ctx := context.Background()
 	if isLocal(token) {
@@ -99,8 +99,10 @@ func (a *Accounts) StillValid(token string) error {
 	if _, ok := a.cfg.Static.find(token); ok { // it may name a service account
 		return nil
 	}
-	if _, keys, err := a.now(ctx); err == nil && keys.Signed(token) {
-		return nil
+	if snap, keys, err := a.now(ctx); err == nil {
+		if b, ok := keys.Signed(token); ok {
+			return a.checkNodeKey(snap, b)
+		}
 	}
 	if a.cfg.External == nil {
 		return errRevoked

@@ -39,6 +39,8 @@ type Bound struct {
 	Secret         *Ref             `json:"secret,omitempty"`
 	Node           *Ref             `json:"node,omitempty"`
 	WarnAfter      *jwt.NumericDate `json:"warnafter,omitempty"`
+	// NodeKey is the hash of the key that Node had. It tells a machine from its successor, which gets the same Node and pods.
+	NodeKey string `json:"nodekey,omitempty"`
 }
 
 // Claims are all claims of a token.
@@ -170,8 +172,8 @@ func uuid() string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 }
 
-// Signed reports whether one of the keys has signed a token, which may have expired or belong to a Secret.
-func (s *KeySet) Signed(token string) bool {
-	_, err := s.claims(token)
-	return err == nil
+// Signed reports whether one of the keys has signed a token, which may have expired or belong to a Secret, and to what it is bound.
+func (s *KeySet) Signed(token string) (Bound, bool) {
+	c, err := s.claims(token)
+	return c.Bound, err == nil
 }
