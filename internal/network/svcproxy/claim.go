@@ -21,7 +21,8 @@ import (
 //     that other machines cannot connect to (unusable).
 //  3. On an address of the node, a program of the host keeps the ports on which
 //     it listens, and a control plane member keeps its own (input.taken).
-//  4. What the cluster has assigned wins over what a user has named (rank).
+//  4. What the cluster has assigned wins over what a user has named, and a host
+//     port over an external IP that is the node's address (rank).
 //  5. Of the remaining objects, the oldest wins (older).
 
 // rank orders the requests for a frontend. The lowest rank wins.
@@ -32,6 +33,8 @@ const (
 	rankBalancer
 	rankNodePort
 	rankNamed // an external IP, a host port, or a port at a secondary address
+	// rankUnused is for an external IP that is the node's address. Any tenant may name that, also in a service that is older than all pods.
+	rankUnused
 )
 
 // input holds everything that the rules of one address family depend on: the Config and the state of the host.

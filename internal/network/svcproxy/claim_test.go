@@ -68,6 +68,8 @@ func TestOlderWins(t *testing.T) {
 		{"external address and load balancer", []Service{old, balanced}, nil, []string{"192.0.2.1:80>4"}, "demo/z"},
 		{"node port and external address", []Service{external("demo/a", 4, 30080, 1, "10.0.0.1"), node}, nil,
 			[]string{"10.0.0.1:30080>3", "127.0.0.1:30080>3"}, "demo/a"},
+		{"older external address and host port", []Service{external("tenant/a", 1, 30080, 1, "10.0.0.1")}, []HostPort{port(2)},
+			[]string{"10.0.0.1:30080>9"}, "tenant/a 10.0.0.1:30080/tcp is not served: it belongs to pod demo/pod"},
 		{"node port and host port", []Service{node}, []HostPort{port(4)}, []string{"10.0.0.1:30080>3", "127.0.0.1:30080>3"},
 			"demo/pod 10.0.0.1:30080/tcp is not served: it belongs to service demo/node"},
 		{"host port and node port", []Service{node}, []HostPort{port(2)}, []string{"10.0.0.1:30080>3", "127.0.0.1:30080>3"},
@@ -160,11 +162,11 @@ func TestPortsInUse(t *testing.T) {
 	host := func(name string, created int64, port uint16) HostPort {
 		return HostPort{Name: name, Created: created, Protocol: TCP, Port: port, Endpoint: endpoint("10.244.1.9:9")}
 	}
-	cfg.HostPorts = []HostPort{host("demo/a", 1, 443), host("demo/b", 3, 80)}
+	cfg.HostPorts = []HostPort{host("demo/a", 1, 443), host("demo/b", 3, 80), host("demo/unserved", 3, 30080)}
 	if err := p.Apply(t.Context(), cfg); err != nil {
 		t.Fatal(err)
 	}
-	if got := fmt.Sprint(p.PortsInUse()); got != "[22/TCP 53/UDP 443/TCP 50022/TCP]" {
+	if got := fmt.Sprint(p.PortsInUse()); got != "[22/TCP 53/UDP 80/TCP 443/TCP 50022/TCP]" {
 		t.Errorf("ports in use: %s", got)
 	}
 }
@@ -225,7 +227,7 @@ func TestClaimedPorts(t *testing.T) {
 	}
 	p.look = machine(frontend{proto: TCP, port: 8080}) // sshd ended, another program listens everywhere
 	check(append(slices.DeleteFunc(slices.Clone(always), func(w string) bool { return w == "10.0.0.1:8080>2" }),
-		"10.0.0.1:22>2", "10.0.0.2:22>2", "10.0.0.3:22>3", "127.0.0.1:22>3")...)
+		"10.0.0.1:22>3", "10.0.0.2:22>2", "10.0.0.3:22>3", "127.0.0.1:22>3")...)
 }
 
 // TestExternalAddresses: an external address is not served if other machines cannot connect to

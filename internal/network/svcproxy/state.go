@@ -58,7 +58,7 @@ func (s *state) advance(next *input) (nft.Changes, stale) {
 		}
 		return older(a.is, b.is)
 	})
-	for r := range rankNamed + 1 {
+	for r := range rankUnused + 1 {
 		for i := range pairs {
 			st.claim(&pairs[i], r)
 		}
@@ -193,7 +193,7 @@ func (s *step) claim(p *pair, r rank) {
 		if t.rank != r {
 			return false
 		}
-		isHealthCheckPort := r == rankNamed && s.next.checksHealth(t.frontend)
+		isHealthCheckPort := r >= rankNamed && s.next.checksHealth(t.frontend)
 		if s.next.taken(t.frontend) || isHealthCheckPort { // no object may divert the connections to the node's own programs
 			p.problem(fmt.Sprintf("%v is not served: a program of the node itself has this port", t.frontend))
 			return true

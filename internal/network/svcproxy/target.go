@@ -120,7 +120,9 @@ func (s *input) targets(o *Service, problem func(string)) []target {
 		}
 	}
 	s.addExternal(&l, o, o.BalancerIPs, rankBalancer, problem)
-	s.addExternal(&l, o, o.ExternalIPs, rankNamed, problem)
+	ofNode := func(a netip.Addr) bool { return slices.Contains(s.NodeAddresses, a) }
+	s.addExternal(&l, o, only(o.ExternalIPs, ofNode), rankUnused, problem)
+	s.addExternal(&l, o, only(o.ExternalIPs, func(a netip.Addr) bool { return !ofNode(a) }), rankNamed, problem)
 	s.addSecondary(&l, o)
 	if l.full {
 		problem(fmt.Sprintf("only a part is served: ports, addresses and endpoints make more than %d rules", maxElements))
