@@ -61,7 +61,6 @@ type conn struct {
 	start          string // the first bytes, up to the length of clientPreface
 	http2          atomic.Bool
 	received, sent frames
-	lastStream     uint32
 	dropped        bool // guarded by server.unfinished.mu
 }
 

@@ -18,30 +18,44 @@ const (
 	frameHeaders  = 1
 	frameReset    = 3
 	flagEndStream = 1
+	codeProtocol  = 1
+	headerSize    = 9
 )
 
 // frames follows the HTTP/2 frames of one direction.
 type frames struct {
-	header [9]byte
-	filled int // bytes of header
-	skip   int // bytes before the next header
+	header [headerSize + 4]byte // with the error code of a reset
+	filled int                  // bytes of header
+	skip   int                  // bytes before the next header
 }
 
 // scan takes the next bytes, and calls found for each frame that begins in them.
 func (f *frames) scan(p []byte, found func(kind, flags byte, stream uint32)) {
 	for len(p) > f.skip {
-		n := copy(f.header[f.filled:], p[f.skip:])
+		n := copy(f.header[f.filled:f.wanted()], p[f.skip:])
 		p = p[f.skip+n:]
 		f.skip = 0
 		f.filled += n
-		if f.filled == len(f.header) {
+		if f.filled == f.wanted() {
+			f.skip = headerSize + f.length() - f.filled
 			f.filled = 0
-			f.skip = int(binary.BigEndian.Uint32(f.header[:]) >> 8)
 			found(f.header[3], f.header[4], binary.BigEndian.Uint32(f.header[5:])&^(1<<31))
 		}
 	}
 	f.skip -= len(p)
 }
+
+// wanted returns how many bytes of the present frame belong into header.
+func (f *frames) wanted() int {
+	if f.filled >= headerSize && f.header[3] == frameReset {
+		return min(len(f.header), headerSize+f.length())
+	}
+	return headerSize
+}
+
+func (f *frames) length() int { return int(binary.BigEndian.Uint32(f.header[:]) >> 8) }
+
+func (f *frames) errorCode() uint32 { return binary.BigEndian.Uint32(f.header[headerSize:]) }
 
 // scanReceived notes the streams that the client opens and resets.
 func (c *conn) scanReceived(p []byte) {
@@ -55,11 +69,10 @@ func (c *conn) scanReceived(p []byte) {
 		c.http2.Store(true)
 	}
 	c.received.scan(p, func(kind, _ byte, stream uint32) {
-		switch {
-		case kind == frameReset:
+		switch kind {
+		case frameReset:
 			c.server.unfinished.finish(c, stream)
-		case kind == frameHeaders && stream > c.lastStream:
-			c.lastStream = stream
+		case frameHeaders:
 			if excess := c.server.unfinished.add(c, stream); excess != nil {
 				_ = excess.socket.Close() // the connection's goroutine sees the error
 			}
@@ -74,7 +87,9 @@ func (c *conn) scanSent(p []byte) {
 	}
 	c.sent.scan(p, func(kind, flags byte, stream uint32) {
 		isLast := (kind == frameData || kind == frameHeaders) && flags&flagEndStream != 0
-		if isLast || kind == frameReset {
+		// After a protocol error, net/http may accept a request with the same number.
+		isAborted := kind == frameReset && c.sent.errorCode() != codeProtocol
+		if isLast || isAborted {
 			c.server.unfinished.finish(c, stream)
 		}
 	})
@@ -92,7 +107,7 @@ type unfinished struct {
 func (u *unfinished) add(c *conn, stream uint32) (excess *conn) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if c.dropped {
+	if c.dropped || u.conns[c][stream] {
 		return nil
 	}
 	if u.conns == nil {

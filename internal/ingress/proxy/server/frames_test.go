@@ -3,8 +3,10 @@ package server
 import (
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
+	"slices"
 	"testing"
 )
 
@@ -68,4 +70,21 @@ func TestUnreadResponsesAreLimited(t *testing.T) {
 	}
 	get(reader)
 	get(canceler)
+}
+
+// net/http resets a stream whose headers are malformed, and then still accepts its number and all lower numbers.
+func TestMalformedRequestHidesNoOther(t *testing.T) {
+	headers := func(stream byte) []byte { return []byte{0, 0, 0, frameHeaders, flagEndStream, 0, 0, 0, stream} }
+	reset := func(stream, code byte) []byte { return []byte{0, 0, 4, frameReset, 0, 0, 0, 0, stream, 0, 0, 0, code} }
+	const protocolError, internalError = 1, 2
+	c := &conn{server: new(Server)}
+	c.scanReceived(slices.Concat([]byte(clientPreface), headers(5), headers(1), headers(3), headers(5)))
+	for b := range slices.Chunk(slices.Concat(reset(5, protocolError), reset(3, internalError)), 1) {
+		c.scanSent(b)
+	}
+	u := &c.server.unfinished
+	want := map[uint32]bool{1: true, 5: true}
+	if !maps.Equal(u.conns[c], want) || u.total != len(want) {
+		t.Errorf("%d streams count: %v, want %v", u.total, u.conns[c], want)
+	}
 }
