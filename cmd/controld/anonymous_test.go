@@ -143,7 +143,7 @@ func FuzzAnonymous(f *testing.F) {
 		return err
 	})
 
-	for _, bits := range []int{8192, 16 << 13, 30 << 13} {
+	for _, bits := range []int{8192, 7 << 13, 30 << 13} {
 		join, err := proto.Marshal(&internalv1.JoinRequest{
 			Token: strings.Repeat("a", 8) + "." + strings.Repeat("a", 32),
 			Role:  wherryv1.Role_ROLE_NODE,
@@ -171,7 +171,7 @@ func FuzzAnonymous(f *testing.F) {
 		}
 		f.Add(call, "Authorization", token, []byte{})
 	}
-	f.Add("GET /livez?"+strings.Repeat("exclude=a&", 9000), "x", "", []byte{})
+	f.Add("GET /livez?"+strings.Repeat("exclude=a&", 1600), "x", "", []byte{})
 	f.Add("GET /api/v1/pods?fieldSelector="+long+"&labelSelector="+long, "x", "", []byte{})
 
 	f.Fuzz(func(t *testing.T, call, header, value string, body []byte) {
@@ -345,56 +345,81 @@ func TestLargeObjectsNeedARole(t *testing.T) {
 	if got := send(post, []byte(large)); got != "status 413" {
 		t.Errorf("a large review over HTTPS: got %s, want status 413", got)
 	}
+	if err := client.send(t.Context(), "GET /version?"+strings.Repeat("a", 32<<10), "x", "", nil); fmt.Sprint(err) != "status 403" {
+		t.Errorf("a long URL without credentials: got %v, want status 403", err)
+	}
 	list := &wherryv1.ListRequest{Target: &wherryv1.Target{Version: "v1", Resource: "pods"}, Selection: &wherryv1.Selection{Labels: large}}
+	longName := &wherryv1.Target{Version: "v1", Resource: "pods", Name: strings.Repeat("a", 1<<20)}
 	create := &wherryv1.CreateRequest{
 		Target: &wherryv1.Target{Group: "authentication.k8s.io", Version: "v1", Resource: "selfsubjectreviews"},
-		Object: &wherryv1.Object{Content: &wherryv1.Object_Json{Json: large}},
+		Object: &wherryv1.Object{Content: &wherryv1.Object_Json{Json: large[:12<<10]}},
 	}
 	for _, tt := range []struct {
 		call, want string
 		request    proto.Message
 	}{
 		{wherryv1.Resources_Create_FullMethodName, "limit is", create},
-		{wherryv1.Resources_List_FullMethodName, "limit is", list},
-		{wherryv1.Resources_Apply_FullMethodName, "has no role", &wherryv1.ApplyRequest{Manifest: large}},
+		{wherryv1.Resources_Get_FullMethodName, "without a role", &wherryv1.GetRequest{Target: longName}},
+		{wherryv1.Resources_Watch_FullMethodName, "without a role", &wherryv1.WatchRequest{Target: longName}},
+		{wherryv1.Resources_List_FullMethodName, "without a role", list},
+		{wherryv1.Resources_Apply_FullMethodName, "without a role", &wherryv1.ApplyRequest{Manifest: large}},
 	} {
 		body, err := proto.Marshal(tt.request)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if got := send(tt.call, body); !strings.Contains(got, tt.want) {
-			t.Errorf("%s: got %s, want %q", tt.call, got, tt.want)
+			t.Errorf("%s: got %.200s, want %q", tt.call, got, tt.want)
 		}
 	}
 }
 
-// To record the object of a refused call, controld would have to decode it, and an empty container of two bytes takes 400.
-func TestAuditDecodesNoAnonymousObject(t *testing.T) {
+// To record the object of a forbidden call, controld would have to decode it, and an empty container of two bytes takes 400.
+func TestAuditOfGRPCRequests(t *testing.T) {
 	h := newHost(t, "c1")
-	policy, log := filepath.Join(h.dir, "policy.yaml"), filepath.Join(h.dir, "audit.log")
-	if err := os.WriteFile(policy, []byte("apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Request}]"), 0o600); err != nil {
+	policy, log, tokens := filepath.Join(h.dir, "policy.yaml"), filepath.Join(h.dir, "audit.log"), filepath.Join(h.dir, "tokens.csv")
+	const root = "the-token-of-an-administrator"
+	if err := errors.Join(
+		os.WriteFile(policy, []byte("apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Request}]"), 0o600),
+		os.WriteFile(tokens, []byte(root+",root,1,system:masters\nthe-token-of-a-default-pod,pod,2\n"), 0o600),
+	); err != nil {
 		t.Fatal(err)
 	}
 	h.runInProcess(func(c *memberconfig.Config) {
 		c.AuditPolicy = policy
 		c.AuditLog = log
+		c.TokenAuthFile = tokens
 	})
+	client := newAnonymous(t, h)
+	target := &wherryv1.Target{Version: "v1", Resource: "pods", Namespace: "default", Name: "missing"}
+	patch := &wherryv1.PatchRequest{Target: target, Type: wherryv1.PatchType_PATCH_TYPE_MERGE, Patch: `{"spec":{}}`}
 	pod := &wherryv1.Object_Protobuf{Protobuf: &anypb.Any{TypeUrl: "type.googleapis.com/k8s.io.api.core.v1.Pod"}}
-	_, err := wherryv1.NewResourcesClient(newAnonymous(t, h).grpc).Create(t.Context(), &wherryv1.CreateRequest{
-		Target: &wherryv1.Target{Version: "v1", Resource: "pods"},
-		Object: &wherryv1.Object{Content: pod},
-	})
-	if status.Code(err) != codes.Unauthenticated {
-		t.Fatalf("got %v, want Unauthenticated", err)
-	}
-	var text []byte
-	testkit.Eventually(t, patience, func() error {
-		if text, err = os.ReadFile(log); err == nil && !bytes.Contains(text, []byte("ResponseComplete")) {
-			return errors.New("the call is not recorded")
+	longName := &wherryv1.Target{Resource: "pods", Name: strings.Repeat("<", 1<<20)}
+	seen := 0
+	for _, tt := range []struct {
+		method, token string
+		request       proto.Message
+		hasObject     bool
+	}{
+		{"Create", "", &wherryv1.CreateRequest{Target: target, Object: &wherryv1.Object{Content: pod}}, false},
+		{"Get", "", &wherryv1.GetRequest{Target: longName}, false},
+		{"Patch", "the-token-of-a-default-pod", patch, false},
+		{"Patch", root, patch, true},
+		{"Delete", root, &wherryv1.DeleteRequest{Target: target}, true},
+	} {
+		ctx := metadata.AppendToOutgoingContext(t.Context(), "authorization", "Bearer "+tt.token)
+		result := client.grpc.Invoke(ctx, "/wherry.v1.Resources/"+tt.method, tt.request, &emptypb.Empty{})
+		text, err := os.ReadFile(log)
+		if err != nil {
+			t.Fatal(err)
 		}
-		return err
-	})
-	if bytes.Contains(text, []byte("requestObject")) {
-		t.Errorf("the log has the object: %s", text)
+		events := string(text[seen:])
+		seen = len(text)
+		if !strings.Contains(events, "ResponseComplete") || len(events) > 64<<10 {
+			t.Errorf("%s (%v): the log has %d bytes, want a complete and short record", tt.method, result, len(events))
+		}
+		if strings.Contains(events, "requestObject") != tt.hasObject {
+			t.Errorf("%s (%v): the log has %.2000s, want the object=%t", tt.method, result, events, tt.hasObject)
+		}
 	}
 }

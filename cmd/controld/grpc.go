@@ -41,15 +41,16 @@ const maxStreams = 1000
 func (d *controld) grpcServer() *grpc.Server {
 	auditor := grpcapi.Auditor{Log: d.audit, Catalog: d.api.Codec().Catalog(), User: d.users.Call}
 	guard := grpcapi.Guard{Log: d.log} // first, and again behind the auditor, so that a call that panics is audited
+	size := grpcapi.SizeLimit{User: d.users.Call, HasRole: d.api.HasRole}
 	s := grpc.NewServer(
 		grpc.Creds(credentials.NewTLS(d.keys.ServerConfig())),
 		grpc.ForceServerCodecV2(kubeapi.Codec(grpcapi.Codec())),
 		grpc.InTapHandle(d.flight.Tap),
 		grpc.ChainUnaryInterceptor(kubeapi.ArrivedUnary, apierr.ServerUnary, guard.Unary, grpcapi.UnaryAction,
 			d.flight.Answers(d.users.Call), auditor.Unary, guard.Unary,
-			grpcapi.AnswerInTime, d.users.ServerUnary(openMethods()...), d.flight.Unary(d.users.Call), grpcapi.UnaryValues),
+			grpcapi.AnswerInTime, d.users.ServerUnary(openMethods()...), size.Unary, d.flight.Unary(d.users.Call), grpcapi.UnaryValues),
 		grpc.ChainStreamInterceptor(kubeapi.ArrivedStream, apierr.ServerStream, guard.Stream, auditor.Stream, guard.Stream,
-			d.users.ServerStream(openMethods()...), d.flight.Untrusted().Stream, grpcapi.StreamValues, grpcapi.StreamAction),
+			d.users.ServerStream(openMethods()...), d.flight.Untrusted().Stream, grpcapi.StreamValues, grpcapi.StreamAction, size.Stream),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.MaxHeaderListSize(kubeapi.MaxHeaderBytes),
 		connbudget.NoCompression(),

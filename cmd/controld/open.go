@@ -226,7 +226,7 @@ func (d *controld) openTransports() (err error) {
 		Report: d.api.As(api.User{Name: "system:apiserver", Groups: []string{pki.MastersGroup}}).UpdateStatus,
 	})
 	d.kubeapi = kubeapi.New(kubeapi.Config{
-		Audit: d.audit, API: d.api, User: d.users.Request, Hold: d.users.Hold, Flight: d.flight,
+		Audit: d.audit, API: d.api, User: d.users.Request, Hold: d.users.Hold, Flight: d.flight, HasRole: d.api.HasRole,
 		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Connect: d.api.Connect, Aggregated: d.aggregated,
 		OpenID: d.tokens, Streams: d.calls.Streams, Backends: d.calls.Streams,
 		OpenAPI: d.openapi, Routes: d.routes.Serve,

@@ -10,12 +10,8 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
-	"github.com/wherry-project/wherry/internal/base/safeyaml"
 	"github.com/wherry-project/wherry/internal/kubeapi/render"
 )
-
-// maxAgent bounds the User-Agent in the audit log, in bytes.
-const maxAgent = 1024
 
 // record starts the request's audit entry, once authentication has succeeded or
 // failed.
@@ -39,7 +35,7 @@ func (s *Server) record(c *call) {
 	if host, _, err := net.SplitHostPort(c.r.RemoteAddr); err == nil {
 		in.SourceIPs = []string{host}
 	}
-	in.UserAgent = strings.ToValidUTF8(c.r.UserAgent()[:min(len(c.r.UserAgent()), maxAgent)], "")
+	in.UserAgent = c.r.UserAgent()
 	c.entry = s.cfg.Audit.Begin(in)
 	c.r = c.r.WithContext(audit.NewContext(c.r.Context(), c.entry))
 	if c.entry != nil && c.path.longRunning() {
@@ -83,16 +79,5 @@ func (h *objectHandler) auditPage(c *call, p *api.Page) {
 	var b bytes.Buffer
 	if h.render.Page(&b, render.Form{Media: api.MediaJSON, As: render.Unconverted}, p) == nil {
 		c.entry.Response(json.RawMessage(b.Bytes()))
-	}
-}
-
-// auditPatch adds a patch, which is JSON or YAML, to the audit entry, if the
-// policy asks for it.
-func (c *call) auditPatch(b []byte) {
-	if !c.entry.Wants(audit.Request) {
-		return
-	}
-	if j, err := safeyaml.ToJSON(b); err == nil {
-		c.entry.Request(json.RawMessage(j))
 	}
 }

@@ -28,6 +28,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/aggregation"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
+	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/kubeapi/discovery"
 	"github.com/wherry-project/wherry/internal/kubeapi/render"
@@ -54,6 +55,8 @@ type Config struct {
 	// discovery and OpenAPI, and system:masters and system:monitoring may read the
 	// metrics.
 	AuthorizePath func(u api.User, verb, path string) error
+	// HasRole reports whether a user may exceed authz.MaxWithoutRole. If it is nil, all may.
+	HasRole func(api.User) bool
 	// Streams serves logs, exec, attach and port-forward. If it is nil, these requests get 503.
 	Streams api.PodStreams
 	// Backends connects the proxy subresources to their backends. If it is nil,
@@ -223,6 +226,9 @@ func (s *Server) serve(c *call) error {
 	s.record(c)
 	if err != nil {
 		return err
+	}
+	if len(c.r.RequestURI) > authz.MaxWithoutRole && s.cfg.HasRole != nil && !s.cfg.HasRole(c.user) {
+		return authz.ErrNoRole
 	}
 	if to, err := s.aggregator.find(c); err != nil || to != nil {
 		if err == nil {

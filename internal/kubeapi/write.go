@@ -123,7 +123,7 @@ func (h *objectHandler) patch(c *call) error {
 	if err != nil {
 		return err
 	}
-	c.auditPatch(c.sent)
+	c.entry.Patch(c.sent)
 	v, err := h.api.Patch(c.r.Context(), c.user, c.path.Target, pt, c.sent, o)
 	if err != nil {
 		return err

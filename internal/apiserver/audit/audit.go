@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/safeyaml"
 )
 
 // File configures the path and rotation of the audit log.
@@ -161,7 +163,7 @@ func (l *Log) Begin(c Call) *Entry {
 		Kind: "Event", APIVersion: Group, Level: d.Level, AuditID: c.ID, RequestURI: c.URI, Verb: c.Verb,
 		User:      infoOf(real),
 		SourceIPs: c.SourceIPs,
-		UserAgent: c.UserAgent,
+		UserAgent: clip(c.UserAgent),
 		Received:  metav1.NewMicroTime(c.Received),
 	}}
 	if c.User.By != nil {
@@ -171,11 +173,18 @@ func (l *Log) Begin(c Call) *Entry {
 		e.event.Authentication = &authentication{c.User.Constraint}
 	}
 	if t := c.Target; t != nil {
-		e.event.ObjectRef = &objectRef{t.Resource, t.Namespace, t.Name, t.Group, t.Version, t.Subresource}
+		e.event.ObjectRef = &objectRef{
+			clip(t.Resource), clip(t.Namespace), clip(t.Name), clip(t.Group), clip(t.Version), clip(t.Subresource),
+		}
 	}
 	e.write(auditapi.StageRequestReceived)
 	return e
 }
+
+// maxName bounds the user agent and each name in an event, in bytes. Anyone can send megabytes, which take six times as much in JSON.
+const maxName = 1024
+
+func clip(name string) string { return strings.ToValidUTF8(name[:min(len(name), maxName)], "") }
 
 // Wants reports whether the entry is recorded at level l or higher.
 func (e *Entry) Wants(l Level) bool { return e != nil && e.d.Level.GreaterOrEqual(l) }
@@ -184,6 +193,16 @@ func (e *Entry) Wants(l Level) bool { return e != nil && e.d.Level.GreaterOrEqua
 func (e *Entry) Request(obj any) {
 	if e.Wants(Request) {
 		e.event.RequestObject = e.encode(obj)
+	}
+}
+
+// Patch is Request for a patch in JSON or YAML. Converting it is costly, so the request must be authorized.
+func (e *Entry) Patch(patch []byte) {
+	if !e.Wants(Request) {
+		return
+	}
+	if j, err := safeyaml.ToJSON(patch); err == nil {
+		e.Request(json.RawMessage(j))
 	}
 }
 

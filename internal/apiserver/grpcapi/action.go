@@ -21,8 +21,8 @@ func UnaryAction(ctx context.Context, req any, info *grpc.UnaryServerInfo, next 
 	return next(ctx, req)
 }
 
-// StreamAction is UnaryAction for streams, whose context has the action once the first message has arrived. It must be the
-// last interceptor.
+// StreamAction is UnaryAction for streams, whose context has the action once the first message has arrived. Only interceptors that
+// retain its context may follow it.
 func StreamAction(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	return next(srv, &actionStream{ServerStream: s, method: info.FullMethod})
 }

@@ -117,9 +117,6 @@ func (a *application) parseInTurn(ctx context.Context, manifest string) ([]docum
 	if len(manifest) <= smallManifest {
 		return parse(manifest)
 	}
-	if !a.server.HasRole(a.user) {
-		return nil, apierr.New(apierr.ErrForbidden, "user %q has no role; ask an administrator for one", a.user.Name)
-	}
 	select {
 	case a.parser <- struct{}{}:
 		defer func() { <-a.parser }()

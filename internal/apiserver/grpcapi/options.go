@@ -54,13 +54,7 @@ func target(t *wherryv1.Target) api.Target {
 		Name: t.GetName(), Subresource: t.GetSubresource()}
 }
 
-// maxSelection limits the selectors, in bytes. They are parsed before the call is authorized, and take 50 times their size.
-const maxSelection = 32 << 10
-
 func selectionOf(sel *wherryv1.Selection) (out api.Selection, err error) {
-	if len(sel.GetLabels())+len(sel.GetFields()) > maxSelection {
-		return out, apierr.BadField("selection", "the limit is %d bytes; split it into several calls", maxSelection)
-	}
 	if sel.GetLabels() != "" {
 		if out.Labels, err = labels.Parse(sel.GetLabels()); err != nil {
 			return out, apierr.BadField("selection.labels", "%w", err)

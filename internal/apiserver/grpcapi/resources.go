@@ -197,6 +197,9 @@ func (g *Service) Patch(ctx context.Context, r *wherryv1.PatchRequest) (*wherryv
 	if !ok {
 		return nil, apierr.BadField("type", "unknown patch type %s; use JSON, MERGE, STRATEGIC or APPLY", r.GetType())
 	}
+	if e := audit.FromContext(ctx); e.Wants(audit.Request) && g.s.Authorize(c.user, c.target, "patch") == nil {
+		e.Patch([]byte(r.GetPatch()))
+	}
 	v, err := g.s.Patch(ctx, c.user, c.target, pt, []byte(r.GetPatch()), writeOptions(r.GetOptions(), r.GetValidateOnly()))
 	if err != nil {
 		return nil, blamePatch(c.target, err)
@@ -211,7 +214,9 @@ func (g *Service) Delete(ctx context.Context, r *wherryv1.DeleteRequest) (*wherr
 	if err != nil {
 		return nil, err
 	}
-	d, err := g.s.Delete(ctx, c.user, c.target, deleteOptions(r.GetOptions(), r.GetValidateOnly()))
+	options := deleteOptions(r.GetOptions(), r.GetValidateOnly())
+	audit.FromContext(ctx).Request(&options)
+	d, err := g.s.Delete(ctx, c.user, c.target, options)
 	if err != nil {
 		return nil, blameNamed(c.target, "options", err)
 	}
@@ -240,7 +245,9 @@ func (g *Service) DeleteCollection(ctx context.Context, r *wherryv1.DeleteCollec
 	if r.GetReturnObjects() {
 		within = c.encoder.pageLimit()
 	}
-	p, err := g.s.DeleteCollectionWithin(ctx, c.user, c.target, o, deleteOptions(r.GetOptions(), r.GetValidateOnly()), within)
+	options := deleteOptions(r.GetOptions(), r.GetValidateOnly())
+	audit.FromContext(ctx).Request(&options)
+	p, err := g.s.DeleteCollectionWithin(ctx, c.user, c.target, o, options, within)
 	if err != nil {
 		return nil, blameList(r.GetResourceVersion(), r.GetPageToken(), r.GetSelection() != nil, err)
 	}

@@ -1,0 +1,61 @@
+package grpcapi
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver/authz"
+)
+
+// SizeLimit refuses the large messages of users without a role. The daemons' services check their callers themselves.
+type SizeLimit struct {
+	User    func(context.Context) (api.User, error)
+	HasRole func(api.User) bool
+}
+
+// Unary is the interceptor for unary calls.
+func (l SizeLimit) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+	if !isDaemonTraffic(info.FullMethod) {
+		if err := l.check(ctx, req); err != nil {
+			return nil, err
+		}
+	}
+	return next(ctx, req)
+}
+
+// Stream is the interceptor for streams.
+func (l SizeLimit) Stream(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	if isDaemonTraffic(info.FullMethod) {
+		return next(srv, s)
+	}
+	return next(srv, &limitedStream{ServerStream: s, limit: l})
+}
+
+func (l SizeLimit) check(ctx context.Context, request any) error {
+	if m, ok := request.(proto.Message); !ok || proto.Size(m) <= authz.MaxWithoutRole {
+		return nil
+	}
+	if u, err := l.User(ctx); err != nil || l.HasRole(u) {
+		return err
+	}
+	return authz.ErrNoRole
+}
+
+// limitedStream checks only the first message, by which a stream is authorized.
+type limitedStream struct {
+	grpc.ServerStream
+	limit   SizeLimit
+	checked bool
+}
+
+// RecvMsg implements grpc.ServerStream.
+func (s *limitedStream) RecvMsg(m any) error {
+	if err := s.ServerStream.RecvMsg(m); err != nil || s.checked {
+		return err
+	}
+	s.checked = true
+	return s.limit.check(s.Context(), m)
+}
