@@ -314,3 +314,33 @@ func TestQuotaDuringResize(t *testing.T) {
 		step("status", "5", 5)
 	}
 }
+
+func TestQuotaLimitsTheSizeOfEvents(t *testing.T) {
+	both(t, func(t *testing.T, c *cluster) {
+		put := func(namespace, name string, size int) error {
+			e := &corev1.Event{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}, Message: strings.Repeat("x", size)}
+			e.InvolvedObject.Namespace = namespace
+			_, err := c.update("events", e, "") // creates a missing Event
+			return err
+		}
+		const size = 512 << 10
+		wants(t, put("demo", "small", 1), nil, "")
+		for i := range 17 { // there is no limit without a quota
+			wants(t, put("demo", fmt.Sprint(i), size), nil, "")
+		}
+		c.must(c.create("namespaces", "", `metadata: {name: quiet}`))
+		for _, namespace := range []string{"demo", "quiet"} {
+			c.must(c.create("resourcequotas", namespace, `{metadata: {name: q}, spec: {hard: {count/events: 1}}}`))
+		}
+		for _, name := range []string{"new", "small"} {
+			if err := put("demo", name, size); !errors.Is(err, apierr.ErrForbidden) {
+				t.Errorf("Event %s beyond the limit: %v, want Forbidden", name, err)
+			}
+		}
+		wants(t, put("quiet", "new", size), nil, "")
+		for i := range 3 {
+			wants(t, put("demo", fmt.Sprint(i), 1), nil, "")
+		}
+		wants(t, put("demo", "new", size), nil, "")
+	})
+}

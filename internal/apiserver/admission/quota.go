@@ -38,6 +38,9 @@ func chargeQuotas(r *Request) ([]store.Change, error) {
 	if r.Object == nil || !r.Kind.Namespaced {
 		return nil, nil
 	}
+	if e, isEvent := r.Object.(*corev1.Event); isEvent {
+		return nil, checkRoomForEvent(r, e)
+	}
 	q, isQuota := r.Object.(*corev1.ResourceQuota)
 	changes, err := changeUsage(r, r.Object.GetNamespace())
 	if isQuota && err == nil {
@@ -46,6 +49,27 @@ func chargeQuotas(r *Request) ([]store.Change, error) {
 		changes = append(changes, counted...)
 	}
 	return changes, err
+}
+
+// maxEventBytes is the size of its Events from which a namespace with a quota can add no more.
+const maxEventBytes = 8 << 20
+
+// checkRoomForEvent keeps an editor from filling the store with Events, which no quota counts. Concurrent writes may exceed the limit.
+func checkRoomForEvent(r *Request, e *corev1.Event) error {
+	old, isUpdate := r.Old.(*corev1.Event)
+	grows := !isUpdate || e.Size() > old.Size()
+	if !grows || r.Snapshot.Count(quotas, e.Namespace) == 0 {
+		return nil
+	}
+	size := 0
+	for stored := range r.Snapshot.Scan(eventsObject, e.Namespace, api.Key{}) {
+		size += stored.Len()
+	}
+	if size < maxEventBytes {
+		return nil
+	}
+	return apierr.Forbidden(eventsObject, e.Name, fmt.Errorf(
+		"a namespace with a ResourceQuota may have %d MiB of Events: delete some, or wait until they expire", maxEventBytes>>20))
 }
 
 func refundQuotas(r *Request) ([]store.Change, error) {
