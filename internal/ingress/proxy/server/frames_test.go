@@ -73,7 +73,7 @@ func TestUnreadResponsesAreLimited(t *testing.T) {
 }
 
 // net/http resets a stream whose headers are malformed, and then still accepts its number and all lower numbers.
-func TestMalformedRequestHidesNoOther(t *testing.T) {
+func TestRequestsCountAfterAMalformedRequest(t *testing.T) {
 	headers := func(stream byte) []byte { return []byte{0, 0, 0, frameHeaders, flagEndStream, 0, 0, 0, stream} }
 	reset := func(stream, code byte) []byte { return []byte{0, 0, 4, frameReset, 0, 0, 0, 0, stream, 0, 0, 0, code} }
 	const protocolError, internalError = 1, 2
