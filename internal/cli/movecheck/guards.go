@@ -33,6 +33,8 @@ type guard struct {
 	source string
 	// networks has the entries of an allow list or a deny list, if they are known.
 	networks []netip.Prefix
+	// atBalancer means that the list is a load balancer's, and so does not apply to pods.
+	atBalancer bool
 	// server is the URL that is asked about each request, if Wherry can ask it in the same way. forwards means that the server sends
 	// the redirect to its login page itself.
 	server   string

@@ -206,7 +206,7 @@ func (s *survey) parameterGuards(r *route) (list []guard) {
 			list = append(list, serviceGuards(source, service, mode)...)
 		case o.Kind == "CiliumGatewayClassConfig": // it has a default for the policy, also without ranges
 		case protections.LimitsClients(o.Content):
-			list = append(list, guard{kind: allowList, source: source})
+			list = append(list, guard{kind: allowList, source: source, atBalancer: true})
 		case r.gateway == nil:
 			list = append(list, guardsIn(source, encode(o.Content))...)
 		}

@@ -226,3 +226,48 @@ func TestObjectsAndSettings(t *testing.T) {
 			NeedsSetting, "admit the"},
 	})
 }
+
+func TestTraefikRefusesWithoutAProtection(t *testing.T) {
+	with := func(middleware string) string {
+		return manifest("traefik.io/v1alpha1/Middleware", "p", middleware) +
+			ingress("a", "traefik", "/", traefikRouter+"middlewares: default-p@kubernetescrd")
+	}
+	redirect := func(from, to string) string {
+		return with("redirectRegex: {regex: '" + from + "', replacement: '" + to + "'}")
+	}
+	inFile := workload("image: traefik", "volumes: [{name: v, configMap: {name: c}}]") +
+		manifest("v1/ConfigMap", "c", "a.yml: 'http: {middlewares: {x: {redirectRegex: {regex: /admin, replacement: /}}}}'") +
+		ingress("a", "traefik", "/", traefikRouter+"middlewares: x@file")
+	match := func(condition string) string {
+		return traefikRoute("a", "routes: [{match: 'Host(`a.test`) && "+condition+"'}]") + ingress("a", "traefik", "/", "")
+	}
+	expectFindings(t, []findingCase{
+		{"redirect of a path", redirect("^https://([^/]+)/admin.*", "https://$1/"), Open, "a restriction"},
+		{"redirect of all", redirect(".*", "https://b.test"), Open, "a restriction"},
+		{"redirect in a file", inFile, Open, "a restriction"},
+		{"redirect of the root", redirect("^https://a.test/?$", "https://a.test/admin"), Open, ""},
+		{"redirect to another name", redirect("^https://www.([^/]+).test/(.*)", "https://$1.test/$2"), Open, ""},
+		{"discovery", redirect("https://(.*)/.well-known/caldav", "https://$1/dav"), Open, ""},
+		{"replaced path", with("replacePathRegex: {regex: ^/admin, replacement: /404}"), Open, "a restriction"},
+		{"fixed path", with("replacePath: {path: /404}"), Open, "a restriction"},
+		{"moved path", with("replacePathRegex: {regex: '^/api/(.*)', replacement: /$1}"), Open, ""},
+		{"key in a header", match("Header(`X-Token`, `s`)"), Open, "a restriction"},
+		{"key in the query", match("QueryRegexp(`key`, `s`)"), Open, "a restriction"},
+		{"only reading", match("Method(`GET`)"), Open, "a restriction"},
+		{"excluded path", match("!PathPrefix(`/admin`)"), Open, "a restriction"},
+		{"WebSocket", match("Headers(`Upgrade`, `websocket`)"), Open, ""},
+	})
+}
+
+// A tunnel in the cluster passes the source ranges of a load balancer.
+func TestSourceRangesReplaceNoListOfAProxy(t *testing.T) {
+	const ranges = "service.beta.kubernetes.io/load-balancer-source-ranges: 10.1.0.0/16"
+	class := ingressClass("nginx", "k8s.io/ingress-nginx", "metallb.io/loadBalancerIPs: 10.1.0.9, "+ranges)
+	service := manifest("v1/Service", "proxy", "type: LoadBalancer, selector: {app: proxy}, loadBalancerSourceRanges: [10.1.0.0/16]")
+	expectFindings(t, []findingCase{
+		{"Gateway", annotate(envoy("SecurityPolicy", onGateway, envoyList), "GATEWAY", ranges), Open, "an allow list"},
+		{"class", class + nginxWith("whitelist-source-range: 10.1.0.0/16", ""), Open, "an allow list"},
+		{"former ranges", class + nginxWith("", "") + service, Open, ""},
+		{"two paths", class + ingress("a", "nginx", "/admin", "") + ingress("b", "nginx", "/", ""), Open, ""},
+	})
+}

@@ -279,7 +279,11 @@ func serviceGuards(source string, spec any, annotations map[string]string) []gua
 		kind = denyList
 	}
 	ranges := append(texts(spec, "loadBalancerSourceRanges"), annotations[corev1.AnnotationLoadBalancerSourceRangesKey])
-	return listGuards(kind, source, ranges...)
+	list := listGuards(kind, source, ranges...)
+	for i := range list {
+		list[i].atBalancer = true
+	}
+	return list
 }
 
 const ciliumRangesPolicy = "service.cilium.io/src-ranges-policy"

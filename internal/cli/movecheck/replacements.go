@@ -67,14 +67,26 @@ func (c *cluster) entrance(class *object) string {
 }
 
 // allowLists returns the lists in all of which a client would have to be.
-func (r *route) allowLists() []string {
-	lists := r.annotated(allowNames)
-	if r.gateway != nil {
-		lists = append(lists, gatewayAnnotation(r.gateway, corev1.AnnotationLoadBalancerSourceRangesKey))
-	} else if r.class != nil && len(fixedAddresses(r.class)) > 0 {
-		lists = append(lists, r.class.Annotations[corev1.AnnotationLoadBalancerSourceRangesKey])
+func (r *route) allowLists() (lists []guard) {
+	const key = corev1.AnnotationLoadBalancerSourceRangesKey
+	for _, list := range r.annotated(allowNames) {
+		lists = append(lists, listGuards(allowList, "", list)...)
 	}
-	return slices.DeleteFunc(lists, func(list string) bool { return len(listGuards(allowList, "", list)) == 0 })
+	var ranges string
+	if r.gateway != nil {
+		ranges = gatewayAnnotation(r.gateway, key)
+	} else if r.class != nil && len(fixedAddresses(r.class)) > 0 {
+		ranges = r.class.Annotations[key]
+	}
+	return append(lists, serviceGuards("", nil, map[string]string{key: ranges})...)
+}
+
+// replacesList reports whether an allow list admits no more clients than a former list or a private address.
+func (g guard) replacesList(former guard) bool {
+	if g.atBalancer && former.kind == allowList && !former.atBalancer { // a tunnel's pod would bring the Internet past it
+		return false
+	}
+	return former.networks == nil || within(g.networks, former.networks)
 }
 
 func (r *route) hasLogin() bool {
@@ -109,8 +121,7 @@ func (r *route) replaces(g guard) bool {
 	case certificate:
 		return r.demandsCertificate()
 	case allowList, private:
-		isNoWider := func(list string) bool { return g.networks == nil || within(parseNetworks(list), g.networks) }
-		return slices.ContainsFunc(r.allowLists(), isNoWider)
+		return slices.ContainsFunc(r.allowLists(), func(list guard) bool { return list.replacesList(g) })
 	case denyList:
 		lists := r.annotated(denyName)
 		return len(lists) > 0 && within(g.networks, parseNetworks(strings.Join(lists, ",")))
@@ -120,10 +131,7 @@ func (r *route) replaces(g guard) bool {
 
 // admitsMoreThan reports whether the route would lack a login or a list that another route would have.
 func (r *route) admitsMoreThan(other *route) bool {
-	guards := listGuards(denyList, "", other.annotated(denyName)...)
-	for _, list := range other.allowLists() {
-		guards = append(guards, listGuards(allowList, "", list)...)
-	}
+	guards := append(listGuards(denyList, "", other.annotated(denyName)...), other.allowLists()...)
 	if other.hasLogin() {
 		guards = append(guards, guard{kind: login})
 	}

@@ -9,9 +9,9 @@ import (
 
 const (
 	traefikRouter = "traefik.ingress.kubernetes.io/router."
-	// harmlessMiddlewares lists the types of middlewares that refuse nobody.
+	// harmlessMiddlewares lists the types of middlewares that refuse nobody, unless blocksPaths says so.
 	harmlessMiddlewares = `addprefix buffering circuitbreaker compress contenttype encodedcharacters errors grpcweb headers
-		passtlsclientcert redirectregex redirectscheme replacepath replacepathregex retry stripprefix stripprefixregex`
+		passtlsclientcert redirectregex redirectscheme replacepathregex retry stripprefix stripprefixregex`
 )
 
 // traefik resolves the middlewares and TLS options of one route.
@@ -38,9 +38,7 @@ func (t *traefik) guards(r *route) (list []guard) {
 		names = append(names, qualified(r.Namespace, at(r.spec(), "routes.services.middlewares")...)...)
 		list = t.parentGuards(r)
 		options = append(options, qualified(r.Namespace, at(r.spec(), "tls.options")...)...)
-		if mentions(strings.Join(texts(r.spec(), "routes.match"), " "), "clientip(") {
-			list = append(list, guard{kind: allowList, source: "its match by ClientIP"})
-		}
+		list = append(list, matchGuards(strings.Join(texts(r.spec(), "routes.match"), " "))...)
 	}
 	for _, p := range t.proxies {
 		for _, prefix := range entryPoints(p, r.entryPoints(), r.port) {
@@ -179,7 +177,11 @@ func (t *traefik) fileMiddleware(name string) (list []guard) {
 		return []guard{{kind: unknown, source: "the middleware " + name + ", which was not read"}}
 	}
 	for _, key := range keys {
-		if kind, _, _ := strings.Cut(strings.TrimPrefix(key, prefix), "."); !isOneOf(kind, harmlessMiddlewares) {
+		kind, _, _ := strings.Cut(strings.TrimPrefix(key, prefix), ".")
+		blocks := func(p *proxy) bool {
+			return blocksPaths(kind, p.options[prefix+kind+".regex"], p.options[prefix+kind+".replacement"])
+		}
+		if !isOneOf(kind, harmlessMiddlewares) || slices.ContainsFunc(t.proxies, blocks) {
 			list = append(list, guardsOrUnknown("the middleware "+name, kind)...)
 		}
 	}
@@ -190,6 +192,8 @@ func (t *traefik) fileMiddleware(name string) (list []guard) {
 func middlewareGuards(o *object) (list []guard) {
 	for _, kind := range slices.Sorted(maps.Keys(o.spec())) {
 		switch config := o.spec()[kind]; {
+		case blocksPaths(strings.ToLower(kind), text(config, "regex"), text(config, "replacement")):
+			list = append(list, guard{kind: unknown, source: o.String()})
 		case kind == "chain", isOneOf(strings.ToLower(kind), harmlessMiddlewares):
 		case kind == "forwardAuth":
 			list = append(list, guard{kind: login, source: o.String(), server: text(config, "address"), forwards: true})

@@ -1,0 +1,44 @@
+package movecheck
+
+import (
+	"regexp"
+	"strings"
+	"sync"
+)
+
+// Traefik has no middleware that refuses a path or demands a key, so people use matches and redirects for that.
+
+var (
+	protocolMatch = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i)header\w*\(.(upgrade|connection|content-type)`)
+	})
+	selectiveMatch = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i)(header|query|method)\w*\(|![\s(]*(path|host)`)
+	})
+	// namedPath matches a letter after a slash, once the slashes outside the path are gone.
+	namedPath = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`/.*[A-Za-z]`) })
+)
+
+// matchGuards returns the conditions in the matches of an IngressRoute that an Ingress cannot have, except those for a protocol.
+func matchGuards(matches string) (list []guard) {
+	if mentions(matches, "clientip(") {
+		list = append(list, guard{kind: allowList, source: "its match by ClientIP"})
+	}
+	if selectiveMatch().MatchString(protocolMatch().ReplaceAllString(matches, "")) {
+		list = append(list, guard{kind: unknown, source: "its match by a header, a query, a method or an exclusion"})
+	}
+	return list
+}
+
+// blocksPaths reports whether a middleware with an expression may keep clients from some paths. kind is in lower case.
+func blocksPaths(kind, regex, replacement string) bool {
+	regex = strings.NewReplacer("://", "", "[^/]", "x").Replace(strings.ReplaceAll(regex, `\`, ""))
+	isFixed := !strings.Contains(replacement, "$")
+	switch {
+	case mentions(regex, "well-known"), kind == "replacepathregex" && !isFixed:
+		return false
+	case kind == "redirectregex", kind == "replacepathregex":
+		return namedPath().MatchString(regex) || isFixed && mentions(regex, ".* .+")
+	}
+	return false
+}
