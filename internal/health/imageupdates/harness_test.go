@@ -58,6 +58,8 @@ type testCluster struct {
 	makePoint func(context.Context) error
 	// spared has, for each restore point, the point that it must not displace.
 	spared []string
+	// expectedLog, if set, is a part of the lines that the updater may log.
+	expectedLog string
 	// write, if set, replaces the updater's write.
 	write     func(context.Context, api.Object) error
 	questions []string
@@ -89,9 +91,13 @@ func (c *testCluster) elect() {
 	}
 }
 
-// Write fails the test for each line of the log.
+// Write fails the test for each unexpected line of the log.
 func (c *testCluster) Write(line []byte) (int, error) {
-	c.Errorf("logged: %s", line)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.expectedLog == "" || !strings.Contains(string(line), c.expectedLog) {
+		c.Errorf("logged: %s", line)
+	}
 	return len(line), nil
 }
 

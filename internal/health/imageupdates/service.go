@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -77,7 +78,7 @@ func (u Updater) updateService(ctx context.Context, w *workload, images map[stri
 		return u.write(ctx, w, next, images, false)
 	}
 	stops := stopsOf(plan)
-	if err := u.changeState(ctx, func(s *state) { s.Stopped = stops }); err != nil {
+	if err := u.changeState(ctx, func(s *state) { s.Stopped = append(s.Stopped, stops...) }); err != nil {
 		return err
 	}
 	err = u.updateWithPoint(ctx, w, plan, images)
@@ -154,17 +155,26 @@ func stopsOf(plan *updatepoints.Plan) (stops []stopped) {
 	return stops
 }
 
-// resume starts the workloads that are still stopped, and then forgets them.
-func (u Updater) resume(ctx context.Context, stops []stopped) (failed error) {
+// resume starts the workloads that are still stopped, and then forgets them. A workload that the API refuses stays in the state, and
+// is no error: its editor can cause that, and must not stop the updates of other namespaces.
+func (u Updater) resume(ctx context.Context, stops []stopped) error {
+	started := map[stopped]bool{}
 	for _, s := range stops {
-		failed = errors.Join(failed, u.edit(ctx, s, func(obj api.Object) {
+		err := u.edit(ctx, s, func(obj api.Object) {
 			savedobjects.SetReplicas(obj, cmp.Or(savedobjects.Replicas(obj), s.Replicas))
-		}))
+		})
+		if err == nil {
+			started[s] = true
+		} else if ctx.Err() == nil {
+			u.Log.Warn("start a service after its restore point failed", "service", s.Key.Namespace+"/"+s.Key.Name, "err", err)
+		}
 	}
-	if len(stops) == 0 || failed != nil {
-		return failed
+	if len(started) == 0 {
+		return nil
 	}
-	return u.changeState(ctx, func(s *state) { s.Stopped = nil })
+	return u.changeState(ctx, func(s *state) {
+		s.Stopped = slices.DeleteFunc(s.Stopped, func(entry stopped) bool { return started[entry] })
+	})
 }
 
 // edit changes a workload unless it is gone, and retries on conflict.

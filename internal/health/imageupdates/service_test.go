@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/gen/internalv1"
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/autoupdate"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/projects"
@@ -144,5 +145,35 @@ func TestFailedUpdatesSpareTheLastGoodPoint(t *testing.T) {
 			c.pass(26 * time.Hour)
 		}
 		c.locked(func() { c.expect("the spared points", c.spared, "", "P1", "P1", "P1", "", "P5") })
+	})
+}
+
+func TestServiceThatCannotResumeStopsNoOtherNamespace(t *testing.T) {
+	inCluster(t, func(c *testCluster) {
+		c.locked(func() { c.expectedLog = io.ErrShortWrite.Error() })
+		refuse := func(_ context.Context, obj api.Object) error {
+			if obj.GetNamespace() == "a" {
+				return io.ErrShortWrite
+			}
+			c.edit(obj)
+			return nil
+		}
+		c.makePoint = func(context.Context) error {
+			c.locked(func() { c.write = refuse })
+			return nil
+		}
+		c.startService(withDirectory)
+		c.pass(time.Minute)
+		c.push("other:1")
+		c.complete(automatic("b/web", "other:1", "digest"))
+		c.push("other:1=2")
+		c.pass(5 * time.Minute)
+		c.expectImage("b/web", pinned("other:1"))
+
+		c.locked(func() { c.write = nil })
+		c.pass(5 * time.Minute)
+		if n := *c.get("a/web").Spec.Replicas; n != 1 {
+			c.Errorf("after the refusals, the service has %d replicas, want 1", n)
+		}
 	})
 }

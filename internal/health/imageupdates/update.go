@@ -55,14 +55,16 @@ func (u Updater) follow(ctx context.Context, snap *store.Snapshot, a *attempt) (
 	return false, u.changeState(ctx, func(s *state) { s.Current = nil })
 }
 
-// beginNext begins at most one update. The namespaces take turns, beginning after last.
-func (u Updater) beginNext(ctx context.Context, last string) error {
+// beginNext begins at most one update. The namespaces take turns. A namespace with a stopped service waits.
+func (u Updater) beginNext(ctx context.Context, s state) error {
 	snap, err := u.snapshot(ctx)
 	if err != nil {
 		return err
 	}
-	asking := optedIn(snap)
-	first := max(slices.IndexFunc(asking, func(w *workload) bool { return w.key.Namespace > last }), 0)
+	asking := slices.DeleteFunc(optedIn(snap), func(w *workload) bool {
+		return slices.ContainsFunc(s.Stopped, func(entry stopped) bool { return entry.Key.Namespace == w.key.Namespace })
+	})
+	first := max(slices.IndexFunc(asking, func(w *workload) bool { return w.key.Namespace > s.LastNamespace }), 0)
 	for _, w := range slices.Concat(asking[first:], asking[:first]) {
 		r, err := w.stored()
 		if err != nil {

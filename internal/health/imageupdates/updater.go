@@ -120,7 +120,7 @@ func (u Updater) step(ctx context.Context, snap *store.Snapshot) (inUse bool, er
 	}
 	daily := settings.Read(snap).DailyImageCheck
 	asking := optedIn(snap)
-	if !daily && len(asking) == 0 && s.Current == nil {
+	if !daily && len(asking) == 0 && s.Current == nil && len(s.Stopped) == 0 {
 		if revision != 0 {
 			err = record.Delete(ctx, u.Store, stateKey)
 		}
@@ -132,7 +132,7 @@ func (u Updater) step(ctx context.Context, snap *store.Snapshot) (inUse bool, er
 	}
 	switch {
 	case !daily && !s.NextCheck.IsZero():
-		err = u.changeState(ctx, func(s *state) { *s = state{Current: s.Current, LastNamespace: s.LastNamespace} })
+		err = u.changeState(ctx, func(s *state) { *s = state{Current: s.Current, Stopped: s.Stopped, LastNamespace: s.LastNamespace} })
 	case daily && isDue(s.NextCheck) && len(u.Nodes.Nodes()) > 0:
 		err = u.checkAll(ctx, snap)
 	default:
@@ -141,7 +141,7 @@ func (u Updater) step(ctx context.Context, snap *store.Snapshot) (inUse bool, er
 	if err != nil || busy || len(asking) == 0 {
 		return true, err
 	}
-	return true, u.beginNext(ctx, s.LastNamespace)
+	return true, u.beginNext(ctx, s)
 }
 
 func (u Updater) changeState(ctx context.Context, edit func(*state)) error {
