@@ -231,7 +231,7 @@ func TestRotation(t *testing.T) {
 	dir := t.TempDir()
 	l := Open(File{Path: filepath.Join(dir, "audit.log"), MaxMiB: 1, MaxFiles: 2}, AllMetadata(), slog.New(slog.DiscardHandler))
 	for range 40 {
-		l.Begin(Call{UserAgent: strings.Repeat("x", 100<<10)}).Complete(metav1.Status{Code: 200})
+		l.Begin(Call{URI: strings.Repeat("x", 100<<10)}).Complete(metav1.Status{Code: 200})
 	}
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
