@@ -351,3 +351,39 @@ func TestSockets(t *testing.T) {
 		}
 	}
 }
+
+func TestBalancerHasItsPortAtSecondaryAddresses(t *testing.T) {
+	secondary := []netip.Addr{addr("10.0.0.2")}
+	balanced := external("demo/balanced", 5, 32400, 4)
+	balanced.BalancerIPs = base().NodeAddresses
+	balanced.SecondaryBalancerIPs = secondary
+	thief := external("tenant/older", 1, 80, 1)
+	thief.Ports[0].NodePort = 32400
+	thief.SecondaryNodeIPs = secondary
+	var fake nfttest.Fake
+	p := newProxy(&fake, &noConnections{}, machine())
+	p.health.netNS = testkit.ScratchNetNS(t).Path
+	defer p.Close()
+	for _, tt := range []struct {
+		name     string
+		services Services
+		checks   []HealthCheck
+		want     string
+	}{
+		{"a health check", ServicesOf(balanced), []HealthCheck{{Service: thief.Name, Port: 32400}}, "10.0.0.2:32400>4"},
+		{"a node port", ServicesOf(balanced, thief), nil, "10.0.0.2:32400>4"},
+		{"the load balancer goes", ServicesOf(thief), nil, "10.0.0.2:32400>1"},
+		{"the load balancer returns", ServicesOf(balanced, thief), nil, "10.0.0.2:32400>4"},
+	} {
+		cfg := base()
+		cfg.SecondaryAddresses = secondary
+		cfg.Services = tt.services
+		cfg.HealthChecks = tt.checks
+		if err := p.Apply(t.Context(), cfg); err != nil {
+			t.Fatal(err)
+		}
+		if got := ways(&fake); !slices.Contains(got, tt.want) {
+			t.Errorf("%s: the rules are %q, want %s", tt.name, got, tt.want)
+		}
+	}
+}

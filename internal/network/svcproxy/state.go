@@ -193,7 +193,12 @@ func (s *step) claim(p *pair, r rank) {
 		if t.rank != r {
 			return false
 		}
-		isHealthCheckPort := r >= rankNamed && s.next.checksHealth(t.frontend)
+		assignee, assigned := s.assignee(t)
+		if assigned && assignee != me {
+			p.problem(fmt.Sprintf("%v is not served: the port belongs to %v", t.frontend, assignee))
+			return true
+		}
+		isHealthCheckPort := r >= rankNamed && !assigned && s.next.checksHealth(t.frontend)
 		if s.next.taken(t.frontend) || isHealthCheckPort { // no object may divert the connections to the node's own programs
 			p.problem(fmt.Sprintf("%v is not served: a program of the node itself has this port", t.frontend))
 			return true
@@ -207,6 +212,16 @@ func (s *step) claim(p *pair, r rank) {
 		s.owners[t.frontend] = me
 		return false
 	})
+}
+
+// assignee returns, for a target at a secondary address, the service that has the port at the advertised address. Age must not decide
+// there: a tenant can give an old service any node port, also the port of a load balancer.
+func (s *step) assignee(t target) (id, bool) {
+	if !t.secondary || len(s.next.NodeAddresses) == 0 {
+		return id{}, false
+	}
+	owner, ok := s.owners[frontend{s.next.NodeAddresses[0], t.proto, t.port}]
+	return owner, ok && !owner.pod
 }
 
 type entryKey struct {

@@ -25,6 +25,7 @@ func (f frontend) key() nft.Data {
 type target struct {
 	frontend
 	rank       rank
+	secondary  bool // made by addSecondary
 	masquerade bool
 	sticky     time.Duration
 	endpoints  []netip.AddrPort
@@ -159,6 +160,7 @@ func (s *input) addSecondary(l *targetList, o *Service) {
 		p := &o.Ports[i]
 		_, outside := s.ways(o, p, func(string) {})
 		outside.rank = rankNamed
+		outside.secondary = true
 		if p.Port != 0 && !p.Pending {
 			l.add(outside, only(o.SecondaryBalancerIPs, usable))
 		}
