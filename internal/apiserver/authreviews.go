@@ -4,14 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
+	"fmt"
 	"strings"
 	"time"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
-	"k8s.io/apimachinery/pkg/api/equality"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
@@ -133,8 +132,10 @@ func (s *reviewServer) rulesReview(_ context.Context, u api.User, obj api.Object
 	r.Status = authorizationv1.SubjectRulesReviewStatus{
 		ResourceRules: []authorizationv1.ResourceRule{}, NonResourceRules: []authorizationv1.NonResourceRule{},
 	}
-	for i, rule := range rules {
-		if !slices.ContainsFunc(rules[:i], func(before rbacv1.PolicyRule) bool { return equality.Semantic.DeepEqual(before, rule) }) {
+	listed := map[string]bool{}
+	for _, rule := range rules {
+		if text := fmt.Sprintf("%#v", rule); !listed[text] {
+			listed[text] = true
 			addRule(&r.Status, rule)
 		}
 	}

@@ -34,6 +34,13 @@ type index struct {
 	grants map[string]map[string][]grant
 	// holders is the set of subjects for HasRole.
 	holders map[string]bool
+	// granted keeps repetitions out of grants. They would multiply the rules of a role, for each request and in memory.
+	granted map[grantKey]bool
+}
+
+type grantKey struct {
+	namespace, subject string
+	role               name
 }
 
 type name struct{ namespace, name string }
@@ -128,6 +135,7 @@ func build(snap *store.Snapshot) *index {
 		roles:    map[name][]rbacv1.PolicyRule{},
 		grants:   map[string]map[string][]grant{},
 		holders:  map[string]bool{},
+		granted:  map[grantKey]bool{},
 	}
 	each(snap, rolesKey, func(r *rbacv1.Role) { ix.roles[name{r.Namespace, r.Name}] = r.Rules })
 	each(snap, clusterRolesKey, func(r *rbacv1.ClusterRole) { ix.roles[name{"", r.Name}] = r.Rules })
@@ -172,6 +180,11 @@ func (ix *index) bind(binding name, ref rbacv1.RoleRef, subjects []rbacv1.Subjec
 		if isFromAdministrator || !isEveryone {
 			ix.holders[key] = true
 		}
+		id := grantKey{binding.namespace, key, g.role}
+		if ix.granted[id] {
+			continue
+		}
+		ix.granted[id] = true
 		if ix.grants[binding.namespace] == nil {
 			ix.grants[binding.namespace] = map[string][]grant{}
 		}

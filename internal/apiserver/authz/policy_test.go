@@ -2,6 +2,7 @@ package authz
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -316,5 +317,18 @@ func TestHasRole(t *testing.T) {
 	s.put(binding("", "permissive", "ClusterRole", "view", group("system:serviceaccounts")))
 	if !z.HasRole(pod) {
 		t.Error("an administrator's binding for all service accounts does not count")
+	}
+}
+
+func TestRepeatedGrantsMultiplyNoRules(t *testing.T) {
+	const n = 100
+	subjects := slices.Repeat([]rbacv1.Subject{user("ann")}, n)
+	z := authorizer(newState(t,
+		&rbacv1.Role{ObjectMeta: named("team", "r"), Rules: slices.Repeat([]rbacv1.PolicyRule{rule("", "pods", "get")}, n)},
+		binding("team", "a", "Role", "r", subjects...),
+		binding("team", "b", "Role", "r", subjects...),
+	))
+	if rules, err := z.Rules(api.User{Name: "ann"}, "team"); len(rules) != n || err != nil {
+		t.Errorf("got %d rules, %v; want %d", len(rules), err, n)
 	}
 }
