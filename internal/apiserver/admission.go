@@ -2,6 +2,9 @@ package apiserver
 
 import (
 	"context"
+	"fmt"
+	"strings"
+	"unicode/utf8"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -87,7 +90,23 @@ func valid(r *admission.Request) error {
 		}
 		return invalid(r, k.ValidateWrite(obj, old, r.Subresource))
 	}
-	return invalid(r, r.Kind.ValidateWrite(r.Object, r.Old, r.Subresource))
+	if err := invalid(r, r.Kind.ValidateWrite(r.Object, r.Old, r.Subresource)); err != nil || r.Old != nil {
+		return err
+	}
+	return checkName(r)
+}
+
+// checkName limits the names of kinds for which Kubernetes accepts any bytes. Names get into the status and the alerts of all namespaces,
+// and gRPC refuses a message with invalid UTF-8.
+func checkName(r *admission.Request) error {
+	const maxName = 1024
+	name := r.Object.GetName()
+	if len(name) <= maxName && utf8.ValidString(name) {
+		return nil
+	}
+	short := fmt.Sprintf("%.63s", strings.ToValidUTF8(name, "?"))
+	cause := field.Invalid(field.NewPath("metadata", "name"), short, fmt.Sprintf("must be UTF-8 of at most %d bytes", maxName))
+	return apierr.Invalid(r.Kind.GVK().GroupKind().String(), short, field.ErrorList{cause})
 }
 
 // invalid returns the error for the results of a validation, or nil. Results that are warnings go to r.Warnings.

@@ -2,6 +2,7 @@ package apiserver_test
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
 	eventsv1 "k8s.io/api/events/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/types"
@@ -211,4 +213,19 @@ func TestBindingOfANamespace(t *testing.T) {
 	wants(t, err, apierr.ErrNotFound, `pods "none" not found`)
 	_, err = c.create("bindings", "demo", `{target: {kind: Node, name: n1}}`)
 	wants(t, err, apierr.ErrBadRequest, "name is required")
+}
+
+func TestNamesAreShortTexts(t *testing.T) {
+	c := local(t)
+	budgets := api.Target{Group: "policy", Version: "v1", Resource: "poddisruptionbudgets", Namespace: "demo"}
+	for name, want := range map[string]error{
+		strings.Repeat("ä", 512):     nil,
+		strings.Repeat("a", 100_000): apierr.ErrInvalid,
+		"a\xff":                      apierr.ErrInvalid,
+	} {
+		budget := &policyv1.PodDisruptionBudget{ObjectMeta: metav1.ObjectMeta{Name: name}}
+		if _, err := c.api.Create(t.Context(), admin, budgets, budget, api.WriteOptions{}); !errors.Is(err, want) {
+			t.Errorf("the name %.10q: got %v, want %v", name, err, want)
+		}
+	}
 }

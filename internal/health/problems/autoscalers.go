@@ -64,7 +64,8 @@ func missingRequest(h *autoscalingv2.HorizontalPodAutoscaler, workload api.Objec
 	case *appsv1.StatefulSet:
 		pod = w.Spec.Template.Spec
 	}
-	for _, m := range h.Spec.Metrics {
+	const maxMetrics = 100 // each is compared with each container
+	for _, m := range h.Spec.Metrics[:min(len(h.Spec.Metrics), maxMetrics)] {
 		if m.Resource == nil || m.Resource.Target.AverageUtilization == nil || pod.Resources != nil {
 			continue
 		}

@@ -21,12 +21,9 @@ const maxKeys = 10
 func (t troubledPod) missingConfig(message string) *Finding {
 	f := &Finding{Key: t.key, Reason: "MissingConfig", Since: t.stuckSince()}
 	sources := podspec.ConfigSources(&t.pod.Spec)
-	for _, source := range sources {
-		if source.Optional {
-			continue
-		}
+	for _, source := range requiredObjects(sources) {
 		key := keyOf(source.Resource, t.pod.Namespace, source.Name)
-		needed := neededKeys(sources, source)
+		needed := slices.Compact(slices.Sorted(slices.Values(source.Keys)))
 		if !t.search.exists(key) {
 			explainMissingObject(f, key, needed)
 			if t.part.project != nil {
@@ -54,16 +51,20 @@ func (t troubledPod) missingConfig(message string) *Finding {
 	return f
 }
 
-// neededKeys returns the keys that all required references to the object of one source name, in order.
-func neededKeys(sources []podspec.ConfigSource, of podspec.ConfigSource) []string {
-	var keys []string
+// requiredObjects merges the required references to each object, and keeps their order.
+func requiredObjects(sources []podspec.ConfigSource) (objects []*podspec.ConfigSource) {
+	byKey := map[api.Key]*podspec.ConfigSource{}
 	for _, source := range sources {
-		if source.Resource == of.Resource && source.Name == of.Name && !source.Optional {
-			keys = append(keys, source.Keys...)
+		switch key := keyOf(source.Resource, "", source.Name); {
+		case source.Optional:
+		case byKey[key] == nil:
+			byKey[key] = &source
+			objects = append(objects, &source)
+		default:
+			byKey[key].Keys = append(byKey[key].Keys, source.Keys...)
 		}
 	}
-	slices.Sort(keys)
-	return slices.Compact(keys)
+	return objects
 }
 
 // missingKeys returns the keys that a ConfigMap or a Secret lacks. An object that cannot be read lacks none.

@@ -150,10 +150,12 @@ func invalidIngress(s *search, key api.Key, ing *networkingv1.Ingress, mistakes 
 // promoteCanary returns the command that removes the annotations that make an Ingress a canary.
 func promoteCanary(key api.Key, ing *networkingv1.Ingress) *remedy.Remedy {
 	command := remedy.Wherry(key.Namespace, "annotate %s", target(key))
+	room := 2 * maxKeys // for all that have a meaning
 	for _, annotation := range slices.Sorted(maps.Keys(ing.Annotations)) {
 		prefix, name, _ := strings.Cut(annotation, "/")
 		isRead := prefix == "nginx.ingress.kubernetes.io" || prefix == "wherry.dev"
-		if isRead && strings.HasPrefix(name, "canary") {
+		if isRead && strings.HasPrefix(name, "canary") && room > 0 {
+			room--
 			command = command.With("%s-", remedy.Key(annotation))
 		}
 	}

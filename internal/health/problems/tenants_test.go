@@ -1,10 +1,13 @@
 package problems
 
 import (
+	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
@@ -124,5 +127,59 @@ func TestEventsCountOnlyFromTheObjectsNode(t *testing.T) {
 		if got := loud(r, "shop"); (got != "") != wantProblem {
 			t.Errorf("after an Event of %s, the problems are those of %q", node, got)
 		}
+	}
+}
+
+func TestLargeProblemsFitIntoAResponse(t *testing.T) {
+	r := &Report{}
+	for range 400 {
+		root := &Finding{Key: keyOf(pods, "eve", "p"), Critical: true}
+		r.Findings = append(r.Findings, root)
+		for i := range maxConsequences {
+			r.Findings = append(r.Findings, &Finding{Key: keyOf(pods, "eve", fmt.Sprintf("%01000d", i)), Parent: root})
+		}
+	}
+	r.Findings = append(r.Findings, &Finding{Key: keyOf(pods, "shop", "p")})
+	list := Limit(r.Problems(Everything, ""), 500)
+	size := 0
+	for _, p := range list {
+		size += proto.Size(p.Problem)
+	}
+	if last := list[len(list)-1].Share(); size > 2<<20 || last != "shop" {
+		t.Errorf("the problems have %d bytes, and the last is of %s; want at most 2 MiB, and shop", size, last)
+	}
+}
+
+func TestRemedyOfACanaryIsShort(t *testing.T) {
+	annotations := patch{}
+	for i := range 3000 {
+		annotations[fmt.Sprintf("wherry.dev/canary%050d", i)] = ""
+	}
+	r := broken(t, cases()["ingress that is a canary alone"], patch{"ingress": patch{"metadata": patch{"annotations": annotations}}})
+	p := r.Problems(Everything, "")[0]
+	if size := proto.Size(p.Problem); size > 16<<10 || !strings.Contains(p.Remedy.GetCommand(), "/canary- ") {
+		t.Errorf("the problem has %d bytes and the remedy %.100q; want a promotion within 16 KiB", size, p.Remedy.GetCommand())
+	}
+}
+
+// All namespaces wait for one search.
+func TestManyReferencesDelayNoSearch(t *testing.T) {
+	const n = 3000
+	var env []any
+	data := patch{}
+	for i := range n {
+		data[fmt.Sprint(i)] = ""
+		env = append(env, patch{"valueFrom": patch{"configMapKeyRef": patch{"name": "many", "key": fmt.Sprint(i)}}})
+	}
+	var before, after runtime.MemStats
+	broken(t) // loads the kinds
+	runtime.ReadMemStats(&before)
+	broken(t, cases()["container without its Secret"], patch{
+		"many": patch{"kind": "ConfigMap", "metadata": patch{"name": "many"}, "data": data},
+		"pod":  patch{"spec": patch{"containers": []any{patch{"name": "main", "env": env}}}},
+	})
+	runtime.ReadMemStats(&after)
+	if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib > 100 {
+		t.Errorf("a pod with %d references takes %d MiB of allocations, want at most 100", n, mib)
 	}
 }

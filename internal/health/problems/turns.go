@@ -3,6 +3,8 @@ package problems
 import (
 	"cmp"
 	"slices"
+
+	"google.golang.org/protobuf/proto"
 )
 
 // Share names the problems that share a limit: those of a namespace or, outside namespaces, those of a resource. A tenant can
@@ -25,10 +27,18 @@ func InTurns[T any](list []T, shareOf func(T) string) []T {
 	return slices.Concat(rounds...)
 }
 
-// Limit returns at most n problems, the most important first. The shares take turns.
+// maxBytes leaves room for the rest of a status below gRPC's default limit of 4 MiB.
+const maxBytes = 1 << 20
+
+// Limit returns at most n problems and maxBytes, in the order of the list. The shares take turns.
 func Limit(list []Problem, n int) []Problem {
-	if len(list) <= n {
-		return list
+	chosen := map[Problem]bool{}
+	room := maxBytes
+	for _, p := range InTurns(list, Problem.Share) {
+		if size := proto.Size(p.Problem); size <= room && len(chosen) < n {
+			chosen[p] = true
+			room -= size
+		}
 	}
-	return slices.SortedStableFunc(slices.Values(InTurns(list, Problem.Share)[:n]), compareProblems)
+	return slices.DeleteFunc(slices.Clone(list), func(p Problem) bool { return !chosen[p] })
 }
