@@ -3,6 +3,7 @@ package pki
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 )
@@ -160,4 +161,21 @@ func TestAdoptedCARenews(t *testing.T) {
 		t.Fatal(err)
 	}
 	renewed(reopened, func() {})
+}
+
+// A machine's certificate may be of a replaced CA, so whoever has that CA's key and a node's key can write any group into it.
+func TestReplacedCAGivesANodeNoGroup(t *testing.T) {
+	first, last := rotated(t, 1)
+	cas, err := ParseCAs(last.CAs())
+	if err != nil {
+		t.Fatal(err)
+	}
+	v := NewVerifier(last.Certificate(), func(Peer) error { return nil }, today)
+	v.CAs = func(bool) *CAs { return cas }
+	forged := NodeRequest("n1", nil, nil)
+	forged.Groups = append(forged.Groups, MastersGroup, MembersGroup)
+	p, err := v.Certificate(identity(t, first, forged, today()).Leaf())
+	if want := []string{NodesGroup}; err != nil || !slices.Equal(p.Groups, want) {
+		t.Errorf("a node's certificate with %q gives the groups %q, %v; want %q", forged.Groups, p.Groups, err, want)
+	}
 }

@@ -49,7 +49,8 @@ type Peer struct {
 	Role Role
 	// Name is the member's or node's name, without its prefix; empty for users.
 	Name string
-	// User and Groups are taken from the certificate.
+	// User and Groups are taken from the certificate. A member or node has only the group of its role, because a replaced CA
+	// may have signed its certificate.
 	User   string
 	Groups []string
 	// Key is the [Hash] of the certificate, which the cluster pins.
@@ -101,9 +102,11 @@ func peerOf(c *x509.Certificate) Peer {
 	p := Peer{Role: User, User: c.Subject.CommonName, Groups: c.Subject.Organization, Key: Hash(c), Expires: c.NotAfter, Certificate: c}
 	if name, ok := strings.CutPrefix(p.User, memberPrefix); ok && slices.Contains(p.Groups, MembersGroup) {
 		p.Role = Member
+		p.Groups = []string{MembersGroup}
 		p.Name = name
 	} else if name, ok := strings.CutPrefix(p.User, nodePrefix); ok && slices.Contains(p.Groups, NodesGroup) {
 		p.Role = Node
+		p.Groups = []string{NodesGroup}
 		p.Name = name
 	}
 	return p
