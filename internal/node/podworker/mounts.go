@@ -16,10 +16,10 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
 
-// mount adds the mounts of the container's files and volumes.
+// mount adds the mounts of the container's files and volumes. It returns the sources that have files from the API.
 func (b configBuilder) mount(
 	ctx context.Context, p *podRecord, spec *corev1.Container, env *environment, tmpfs []projects.Tmpfs, cfg *runtime.ContainerConfig,
-) error {
+) (filled []string, _ error) {
 	for _, m := range b.files.etcMounts(spec) {
 		m.ReadOnly = cfg.ReadOnlyRoot && projects.IsContainer(p.pod) // as in Docker
 		cfg.Mounts = append(cfg.Mounts, m)
@@ -28,14 +28,14 @@ func (b configBuilder) mount(
 	if spec.TerminationMessagePath != "" && !projects.IsContainer(p.pod) {
 		message, err := b.files.terminationMounts(spec, cfg.ID)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		cfg.Mounts = append(cfg.Mounts, message...)
 	}
 	for i, vm := range spec.VolumeMounts {
 		sub, err := subPathOf(&vm, env)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if v := p.state.imageVolume(vm.Name); v != nil {
 			cfg.Labels[v.name] = v.image.ID
@@ -49,20 +49,23 @@ func (b configBuilder) mount(
 		}
 		source, ok := b.volumes.paths()[vm.Name]
 		if !ok {
-			return fmt.Errorf("volumeMounts %q: volume not found", vm.Name)
+			return nil, fmt.Errorf("volumeMounts %q: volume not found", vm.Name)
 		}
 		if b.volumes.hostPaths[vm.Name] { // the disk may have gone since the pod's start, and a subPath may be on another disk
 			if err := fstab.Check(beneath.Path(source, sub)); err != nil {
-				return err
+				return nil, err
 			}
 		}
 		if sub != "" {
 			source, err = b.volumes.store.SubPath(ctx, p.uid(), fmt.Sprintf("%s-%d", spec.Name, i),
 				source, sub, readOnly(p.pod, vm.Name))
 			if err != nil {
-				return fmt.Errorf("failed to prepare subPath for volumeMount %q of container %q: %w",
+				return nil, fmt.Errorf("failed to prepare subPath for volumeMount %q of container %q: %w",
 					vm.Name, spec.Name, err)
 			}
+		}
+		if readOnly(p.pod, vm.Name) {
+			filled = append(filled, source)
 		}
 		m := runtime.Mount{
 			Source:            source,
@@ -81,7 +84,7 @@ func (b configBuilder) mount(
 		}
 		cfg.Mounts = append(cfg.Mounts, m)
 	}
-	return nil
+	return filled, nil
 }
 
 // subPathOf returns the part of its volume that a mount shows, or "" for the whole volume.
@@ -105,14 +108,9 @@ type place struct {
 }
 
 // mountpoints creates the targets of mounts inside volumes with files from the API, because the
-// container sees these volumes read-only.
-func (b configBuilder) mountpoints(
-	p *podRecord, spec *corev1.Container, img images.Image, cfg *runtime.ContainerConfig,
-) error {
-	filled := map[string]bool{}
-	for _, vm := range spec.VolumeMounts {
-		filled[absolute(vm.MountPath)] = readOnly(p.pod, vm.Name)
-	}
+// container sees these volumes read-only. filled has their sources. A target cannot identify them: another mount may
+// have the same target, and Mountpoint is safe only where no container can write.
+func (b configBuilder) mountpoints(filled []string, img images.Image, cfg *runtime.ContainerConfig) error {
 	mounts := slices.Clone(cfg.Mounts)
 	for _, v := range cfg.Volumes {
 		mounts = append(mounts, runtime.Mount{Target: v})
@@ -123,7 +121,7 @@ func (b configBuilder) mountpoints(
 		if err != nil {
 			return fmt.Errorf("mount %s: %w", m.Target, err)
 		}
-		places = append(places, place{at: at, source: m.Source, filled: filled[m.Target]})
+		places = append(places, place{at: at, source: m.Source, filled: slices.Contains(filled, m.Source)})
 	}
 	for _, inner := range places {
 		outer := enclosing(places, inner.at)

@@ -240,7 +240,8 @@ func (b configBuilder) container(
 	if projects.IsContainer(p.pod) && !isEphemeral(p.pod, c.name) {
 		applyDockerSettings(docker, &cfg)
 	}
-	if err := b.mount(ctx, p, spec, env, docker.Tmpfs[c.name], &cfg); err != nil {
+	filled, err := b.mount(ctx, p, spec, env, docker.Tmpfs[c.name], &cfg)
+	if err != nil {
 		return cfg, err
 	}
 	blocks, err := blockDevices(p.pod, spec, b.volumes.paths())
@@ -251,7 +252,7 @@ func (b configBuilder) container(
 	if err := b.devices.addTo(ctx, p.pod, spec, options.CDIDevices, &cfg); err != nil {
 		return cfg, err
 	}
-	return cfg, b.mountpoints(p, spec, *img, &cfg)
+	return cfg, b.mountpoints(filled, *img, &cfg)
 }
 
 // envSources returns the sources of variables for the current version of the pod.

@@ -299,3 +299,63 @@ func TestPlacesForMounts(t *testing.T) {
 		t.Errorf("the volume has\n%q, want\n%q", got, want)
 	}
 }
+
+// Two spellings of a path give another volume the target of a volume with files from the API. Creating a mount point in that other
+// volume would follow the pod's links, or begin at the node's root.
+func TestMountsWithOneTargetReachNoFileOfTheNode(t *testing.T) {
+	for _, tt := range []struct {
+		name  string
+		other corev1.VolumeSource
+	}{
+		{"emptyDir", corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}},
+		{"image", corev1.VolumeSource{Image: &corev1.ImageVolumeSource{Reference: "img"}}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			dir, err := filepath.EvalSymlinks(t.TempDir())
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Chdir(dir)
+			key := filepath.Join(dir, "key")
+			c := con("a", "run")
+			c.VolumeMounts = []corev1.VolumeMount{{Name: "other", MountPath: "/a"}, {Name: "api", MountPath: "/a/"}}
+			if tt.other.Image != nil {
+				c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "api", MountPath: "/a" + key})
+			} else {
+				c.TerminationMessagePath = "/a/key"
+			}
+			p := podOf(corev1.RestartPolicyAlways, c)
+			p.Spec.Volumes = []corev1.Volume{
+				{Name: "other", VolumeSource: tt.other},
+				{Name: "api", VolumeSource: corev1.VolumeSource{DownwardAPI: &corev1.DownwardAPIVolumeSource{}}},
+			}
+			w, _ := lone(t, p)
+			w.volumes.store, err = volumes.Open(volumes.Options{Dir: t.TempDir(), Mounts: t.TempDir(), RunDir: t.TempDir()})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := errors.Join(w.volumes.apply(t.Context(), w.record), os.WriteFile(key, []byte("secret"), 0o600)); err != nil {
+				t.Fatal(err)
+			}
+			scratch, writable := w.volumes.paths()["other"]
+			if writable {
+				if err := os.Symlink(dir, filepath.Join(scratch, "..data")); err != nil {
+					t.Fatal(err)
+				}
+			}
+			for _, puller := range w.record.state.pullers() {
+				puller.image = &images.Image{}
+			}
+
+			if _, err := w.starter.configs.container(t.Context(), w.record, &c, w.record.state.containers["a"]); err != nil {
+				t.Fatal(err)
+			}
+			if got, err := os.ReadFile(key); err != nil || string(got) != "secret" {
+				t.Errorf("the node's file has %q, %v; want it unchanged", got, err)
+			}
+			if got, err := os.ReadFile(filepath.Join(scratch, "key")); writable && err == nil {
+				t.Errorf("the pod's volume has %q, want no copy of the node's file", got)
+			}
+		})
+	}
+}
