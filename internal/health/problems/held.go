@@ -10,6 +10,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // heldFinding returns the finding of a claim whose volume is held after a restore of the state or a takeover, if that keeps pods waiting.
@@ -82,7 +83,29 @@ func otherVersionFinding(s *search, key api.Key, v *corev1.PersistentVolume) *Fi
 			Critical: true,
 		}
 		f.refine(fmt.Sprintf("%s: pod %s lacks %s", f.Cause, pod.Name, strings.Join(images, ", ")), podKey)
+		f.Parent = delayOfNewerImages(s, workload, v, pod)
 		return f
 	}
 	return nil
+}
+
+// delayOfNewerImages returns the finding of a delayed update that would give a waiting pod the images of its data, or nil.
+func delayOfNewerImages(s *search, workload api.Key, v *corev1.PersistentVolume, pod *corev1.Pod) *Finding {
+	w, ok := rollback.Of(s.snap.Lookup(workload))
+	if !ok {
+		return nil
+	}
+	r := rollback.RecordOf(w)
+	next := pod.DeepCopy() // the template of a StatefulSet lacks the volumes of its claims
+	next.Annotations = w.Template.Annotations
+	next.Spec.InitContainers = w.Template.Spec.InitContainers
+	next.Spec.Containers = w.Template.Spec.Containers
+	if r.Delay == nil || len(claims.NewerImages(v, next)) > 0 {
+		return nil
+	}
+	checkRecord(s, workload, w.Object)
+	f := s.find(workload, aspectRollback)
+	f.Critical = true
+	f.Quiet = false
+	return f
 }

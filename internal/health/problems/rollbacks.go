@@ -24,6 +24,7 @@ func checkRecord(s *search, key api.Key, workload api.Object) {
 	r := rollback.RecordOf(w)
 	u := r.Update
 	switch {
+	case s.find(key, aspectRollback) != nil: // a claim has needed the finding earlier
 	case u != nil && u.Problem != "":
 		f := s.add(&Finding{
 			Key:      key,

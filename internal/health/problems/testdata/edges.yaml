@@ -647,3 +647,13 @@ directory of a restored cluster whose node was removed:
   deployment: {spec: {template: *namesFiles}}
   directory: {<<: *goodFiles, node: n3}
   recovery: {directories: *lostList}
+update to the version of the data waits for a snapshot:
+  like: claim with the data of another version
+  deployment:
+    metadata: &delayed {annotations: {wherry.dev/rollback-record: '{"delay":{"revision":"web-2","problem":"no space for a snapshot"}}'}}
+    spec: {template: {spec: {containers: [{name: main, image: "web:2", volumeMounts: [{name: data, mountPath: /data}]}]}}}
+update to a third version waits for a snapshot:
+  like: claim with the data of another version
+  deployment:
+    metadata: *delayed
+    spec: {template: {spec: {containers: [{name: main, image: "web:3", volumeMounts: [{name: data, mountPath: /data}]}]}}}
