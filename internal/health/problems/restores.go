@@ -51,7 +51,7 @@ func reportRestore(s *search, namespace string, r *restorerecord.Restore, isOnly
 	f := s.add(restoreFinding(namespaceKey(namespace), r, cancelRestores(namespace)))
 	f.Aspect = aspectRestore + Aspect(r.ID)
 	switch {
-	case isOnly:
+	case isOnly, r.Phase == restorerecord.Cancelling:
 	case len(r.Names()) > 0:
 		f.Remedy = cancelRestoreOf(dataKey(namespace, r.Names()[0]))
 	default:
@@ -70,6 +70,10 @@ func dataKey(namespace, name string) api.Key {
 func restoreFinding(key api.Key, r *restorerecord.Restore, cancel *remedy.Remedy) *Finding {
 	f := &Finding{Key: key, Reason: "RestoreFailed", Since: r.Since, Critical: len(r.Fences()) > 0}
 	switch {
+	case r.Phase == restorerecord.Cancelling:
+		f.Cause = "the cancellation of its restore waits"
+		f.suggest("Remove the cause, and the cancellation finishes. The Events may say more",
+			remedy.Wherry(cmp.Or(key.Namespace, key.Name), "events"))
 	case r.Running():
 		f.Cause = "its restore does not go on"
 		f.suggest("The cluster keeps trying. Remove the cause, or restore another point. To give up", cancel)

@@ -573,6 +573,8 @@ restore that runs:
   restore: {phase: Transferring, plan: {steps: [{claim: data}]}}
 restore that was cancelled:
   restore: {phase: Dismissed, problem: a person has cancelled it, plan: {steps: [{claim: data}]}}
+restore whose cancellation is stuck:
+  restore: {phase: Cancelling, problem: it has a finalizer, plan: {steps: [{claim: data}]}}
 restore that is stuck:
   restore: {phase: Transferring, problem: no disk, plan: {steps: [{claim: data}]}}
 restore that has failed without a change:
