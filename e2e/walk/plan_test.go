@@ -13,9 +13,8 @@ import (
 // plan is what `wherry restore` has printed.
 type plan struct {
 	copies []plannedCopy
-	// The warnings name the claims that may be of another moment than the others, of another version than their pods, or empty,
-	// and the workloads that may be older than their data.
-	otherMoment, otherVersion, empty, olderWorkloads []string
+	// The warnings name the claims that may be of another moment than the others, of another version than their pods, or empty.
+	otherMoment, otherVersion, empty []string
 }
 
 // plannedCopy is the copy that a claim is to get. reported means that the claim has got it.
@@ -33,10 +32,9 @@ var (
 
 	warnsOfMoment = regexp.MustCompile(`Warning: (?:claim (\S+) of \S+ keeps its present data|the point lacks claim (\S+),|` +
 		`the claims are of different moments: (\S+) is \S+ older than (\S+)|\S+ writes to (\S+) on its host, which does not return)`)
-	warnsOfVersion = regexp.MustCompile(`Warning: (?:\S+ is (?:of another version|\S+ older) than the data|` +
-		`volume \S+ on node \S+ is in no restore point) of claim (\S+),`)
-	warnsOfEmpty    = regexp.MustCompile(`Warning: claim (\S+) has no copy, and gets an empty volume`)
-	warnsOfWorkload = regexp.MustCompile(`Warning: (\S+) returns from a backup, and may be of an earlier version`)
+	warnsOfVersion = regexp.MustCompile(`Warning: (?:\S+ (?:is of another version|is \S+ older|may return in an earlier version) than ` +
+		`the data|volume \S+ on node \S+ is in no restore point) of (?:claim|directory) (\S+),`)
+	warnsOfEmpty = regexp.MustCompile(`Warning: claim (\S+) has no copy, and gets an empty volume`)
 
 	cancelledClaims = regexp.MustCompile(`(?m)^(?:Restored|Not restored): (.*)`)
 	claimSubject    = regexp.MustCompile(` restore (?:pvc|persistentvolumeclaim)/(\S+)`)
@@ -53,10 +51,9 @@ func captured(pattern *regexp.Regexp, text string) (all []string) {
 func readPlan(r result) plan {
 	r.stderr = asClaim.Replace(r.stderr)
 	p := plan{
-		otherMoment:    captured(warnsOfMoment, r.stderr),
-		otherVersion:   captured(warnsOfVersion, r.stderr),
-		empty:          captured(warnsOfEmpty, r.stderr),
-		olderWorkloads: captured(warnsOfWorkload, r.stderr),
+		otherMoment:  captured(warnsOfMoment, r.stderr),
+		otherVersion: captured(warnsOfVersion, r.stderr),
+		empty:        captured(warnsOfEmpty, r.stderr),
 	}
 	for _, row := range planRow.FindAllStringSubmatch(r.stdout, -1) {
 		p.copies = append(p.copies, plannedCopy{
@@ -94,11 +91,6 @@ func (s *step) interpretRestore(r result) {
 	s.permit(permit{name: noData}, p.empty...)
 	s.excuseMoment(p.otherMoment...)
 	s.excuseVersion(p.otherVersion...)
-	for _, claim := range s.app.data() {
-		if slices.Contains(p.olderWorkloads, s.app.workloadOf(claim)) {
-			s.excuseVersion(claim)
-		}
-	}
 }
 
 // interpretCancel records that the user wants the claims of a restore as they are.
@@ -139,6 +131,7 @@ directory n1:/srv/a: restored its former files
 Warning: claim logs of deployment/shop keeps its present data, which are of a different moment
 Warning: directory n1:/srv/b of deployment/shop keeps its present data, which are of a different moment
 Warning: deployment/shop is of another version than the data of claim photos, which have run with main=shop:2
+Warning: deployment/shop may return in an earlier version than the data of directory /srv/c, which stay
 `,
 	})
 	want := plan{
@@ -148,7 +141,7 @@ Warning: deployment/shop is of another version than the data of claim photos, wh
 			{claim: "/srv/a", name: formerFiles, replaces: true, reported: true},
 		},
 		otherMoment:  []string{"logs", "/srv/b"},
-		otherVersion: []string{"photos"},
+		otherVersion: []string{"photos", "/srv/c"},
 	}
 	if diff := cmp.Diff(want, got, cmp.AllowUnexported(plan{}, plannedCopy{})); diff != "" {
 		t.Errorf("the plan (-want +got):\n%s", diff)

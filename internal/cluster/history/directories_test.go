@@ -62,6 +62,8 @@ uid: u, controller: %v}]}, spec: {nodeName: n1, %s}`, controlled, spec))
 		{"and it is missing", all(lost, backup("data")), namespaceTo("00000004"),
 			"data=4@n1 replacing n1:/srv/app=1@n1", "different moments"},
 		{"it has outlived its namespace", all(saved, namespaceLost), namespaceTo(""), "data=2@n1 +shop +web", "writes to /srv/app"},
+		{"and a later version may have written it", all(saved, namespaceLost), namespaceTo(""), "data=2@n1 +shop +web",
+			"earlier version than the data of directory /srv/app"},
 		{"its disk is not mounted", unmounted, namespaceTo(""), refused, "not mounted at /srv"},
 		{"a person does without that disk", unmounted, alone, "n1:/srv/app=1@n1", "another file system"},
 		{"a mount point", all(lost, has("/srv/app", 1000, "it is a mount point")), last, refused, "--as PATH"},

@@ -266,6 +266,8 @@ func TestPlanForClaimsOfOnePod(t *testing.T) {
 		{"room for each, but not for both", all(saved, room("n1", 3000)), last, refused, "could not be kept"},
 		{"one claim alone", all(saved, room("n1", 3000)), claimTo(points.LastBackup),
 			"data=1@n1 replacing", "claim logs of deployment/db keeps"},
+		{"the point lacks one claim", all(bound("logs", "l"), deployed("data", "logs"), backup("logs"), updated), last,
+			"logs=1@n1 replacing ~login ~db", "earlier version than the data of claim data"},
 		{"the second follows the first", all(lost, joined("n3", 20001)), last, "data=1@n3 logs=2@n3", ""},
 		{"no node has room for both", all(lost, room("n2", 1500), joined("n3", 1400)), last, "data=1@n2 logs=2@n3", "may be unable to run"},
 		{"no room for the second", all(lost, room("n2", 1500)), last, refused, "no node"},

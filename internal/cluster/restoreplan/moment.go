@@ -32,11 +32,14 @@ func checkMoment(ctx context.Context, p *planner) error {
 	}
 	warnOfTimes(p)
 	for _, workload := range p.workloads() {
+		warnOfEarlierVersion(p, workload)
 		if !usesRestored(p, workload) && !p.forNamespace() {
 			continue
 		}
 		warnOfOtherData(p, workload)
-		warnOfHostPaths(p, workload)
+		for _, written := range otherHostPaths(p, workload) {
+			p.ops.Warn(staysOnHost, p.nameOf(workload), written)
+		}
 		warnOfWithheld(p, workload)
 		if err := checkVersion(p, workload); err != nil {
 			return err
@@ -93,15 +96,28 @@ func warnOfOtherData(p *planner, workload api.Object) {
 	}
 }
 
-// warnOfHostPaths names the paths of a workload that neither return, nor are named by warnOfOtherData.
-func warnOfHostPaths(p *planner, workload api.Object) {
+// otherHostPaths returns the paths of a workload that neither return, nor are named by warnOfOtherData.
+func otherHostPaths(p *planner, workload api.Object) (paths []string) {
 	for _, written := range hostdirs.Written(&savedobjects.TemplateOf(workload).Spec) {
 		contains := func(name string) bool {
 			d, _ := hostdirs.Parse(name)
 			return beneath.Within(written, d.Path)
 		}
 		if !slices.ContainsFunc(append(p.plan.Names(), p.unrestored()...), contains) {
-			p.ops.Warn(staysOnHost, p.nameOf(workload), written)
+			paths = append(paths, written)
+		}
+	}
+	return paths
+}
+
+// warnOfEarlierVersion names the data that stay although their workload is created, or gets other images.
+func warnOfEarlierVersion(p *planner, workload api.Object) {
+	kind, _ := p.State.Codec().Kinds().Of(workload)
+	present := p.State.Lookup(kind.Key(p.Namespace, workload.GetName()))
+	for _, name := range append(p.unrestored(), otherHostPaths(p, workload)...) {
+		keepsImages := present != nil && slices.Equal(savedobjects.ImagesOn(name, present), savedobjects.ImagesOn(name, workload))
+		if savedobjects.Uses(workload, name) && !keepsImages {
+			p.ops.Warn("%s may return in an earlier version than the data of %s, which stay", p.nameOf(workload), hostdirs.Describe(name))
 		}
 	}
 }
@@ -139,9 +155,6 @@ func checkVersion(p *planner, workload api.Object) error {
 			p.ops.Warn("%s is %s older than the data of %s, and may be of an earlier version: --to %s returns both to one moment",
 				name, duration.HumanDuration(older), hostdirs.Describe(c.Name()), points.LastBackup)
 		}
-	}
-	if created && keepsData(p, workload) {
-		p.ops.Warn("%s returns from a backup, and may be of an earlier version than the present data of its claims", name)
 	}
 	return nil
 }
