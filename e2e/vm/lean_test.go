@@ -19,9 +19,8 @@ import (
 // lossyMount is where a lean machine mounts its second disk. The disk loses unflushed writes at a power cut, and can fail.
 const lossyMount = "/srv/disk"
 
-// leanParameters are kernel parameters that save an emulated machine time.
-const leanParameters = " loglevel=5 net.ifnames=0 norandmaps cryptomgr.notests nosoftlockup rcupdate.rcu_cpu_stall_suppress=1 " +
-	"audit=0 apparmor=0"
+// leanParameters are further kernel parameters of lean machines.
+const leanParameters = " loglevel=5 net.ifnames=0 audit=0 apparmor=0"
 
 // hostClock returns kernel parameters with which an emulated machine reads the TSC of this machine. The TSC is far cheaper than any
 // other clock, but a guest cannot calibrate it while this machine is busy.

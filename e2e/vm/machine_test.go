@@ -84,6 +84,10 @@ func (m *machine) create() {
 	m.lan.ip("-n", m.lan.namespace, "link", "set", m.name, "master", bridge, "up")
 }
 
+// emulationParameters are kernel parameters that save an emulated machine time, and keep it from taking a busy host for a hang.
+const emulationParameters = " mitigations=off nokaslr norandmaps cryptomgr.notests no_timer_check nosoftlockup " +
+	"rcupdate.rcu_cpu_stall_suppress=1"
+
 // powerOn starts the machine without waiting for the boot; see up. As under Vagrant, the machine has two network cards.
 // The first is behind a NAT, has the address 10.0.2.15 on every machine, and has the default route. The second is in the LAN.
 func (m *machine) powerOn() {
@@ -100,7 +104,7 @@ func (m *machine) powerOn() {
 		"-M", board, "-m", strconv.Itoa(cmp.Or(m.sys.memory, 1024)), "-nodefaults", "-display", "none",
 		"-serial", "file:" + filepath.Join(m.lan.dir, m.name+".console"),
 		"-kernel", filepath.Join(images, m.sys.platform, "vmlinuz"), "-initrd", filepath.Join(images, m.sys.platform, "initrd.img"),
-		"-append", "console=" + console + " quiet panic=5 mitigations=off nokaslr " + parameters + " no_timer_check vm.name=" + m.name,
+		"-append", "console=" + console + " quiet panic=5 " + parameters + emulationParameters + " vm.name=" + m.name,
 		"-netdev", "user,id=nat,ipv6=off", "-device", "virtio-net-pci,netdev=nat,addr=0x3,romfile=",
 		"-netdev", "tap,id=net,ifname=" + m.name + ",script=no,downscript=no",
 		"-device", "virtio-net-pci,netdev=net,addr=0x5,romfile=,mac=" + mac(m.n),
@@ -121,21 +125,19 @@ func (m *machine) powerOn() {
 }
 
 // processor returns QEMU's options for the processor, and the kernel's parameters for its clock. The emulated models are old:
-// on newer models, Linux copies memory with an instruction that QEMU emulates byte by byte.
+// on newer models, Linux copies memory with an instruction that QEMU emulates byte by byte. Nehalem also lacks the instructions for AES,
+// which QEMU emulates slowly.
 func (s system) processor() (options, clock string) {
+	const emulator = "-accel tcg,tb-size=1024 " // Wherry's programs would overflow a smaller cache of translated code
 	switch {
 	case s.platform == debian12ARM:
-		return "-accel tcg,thread=multi,tb-size=256 -cpu cortex-a72", "" // as in a Raspberry Pi 4
+		return emulator + "-cpu cortex-a72", "" // as in a Raspberry Pi 4
 	case os.Getenv("WHERRY_KVM") == "1":
 		return "-accel kvm -cpu host", ""
 	case s.counted:
-		return "-accel tcg,thread=single,tb-size=256 -cpu Westmere -icount shift=0", "tsc=reliable"
-	case s.lean, s.platform == debian13:
-		// The programs of these machines would overflow a smaller cache of translated code. Nehalem has no instructions for AES,
-		// which QEMU emulates slowly.
-		return "-accel tcg,tb-size=1024 -cpu Nehalem", hostClock()
+		return emulator + "-cpu Westmere -icount shift=0", "tsc=reliable"
 	default:
-		return "-accel tcg,thread=multi,tb-size=256 -cpu Westmere", "tsc=unstable"
+		return emulator + "-cpu Nehalem", hostClock()
 	}
 }
 
