@@ -318,7 +318,7 @@ suite_vm() {
 	amd64=$(deb bin)
 	arm64=$(deb .cache/cross/linux-arm64)
 	WHERRY_PACKAGE=$amd64 WHERRY_PACKAGE_ARM64=$arm64 WHERRY_VM=$VM WHERRY_SUITE=$cache/conformance \
-		WHERRY_PROGRAMS=$cache/programs.tar.gz gotest 4h "$RUN" ./e2e/vm -skip "$replicated|TestKubernetesSuite|TestCgroupV2"
+		WHERRY_PROGRAMS=$cache/programs.tar.gz gotest 8h "$RUN" ./e2e/vm -skip "$replicated|TestKubernetesSuite|TestCgroupV2"
 }
 
 # RUN selects parts of TestCgroupV2.

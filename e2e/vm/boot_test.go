@@ -36,8 +36,11 @@ func TestMachineBootsBeforeItsRouter(t *testing.T) {
 	cluster(m, m)
 	m.apply(servesYAML)
 	m.is("Running", "wherry get pod serves")
+	// Without a router, dhclient would use its recorded lease, and ask again only after up to eight minutes.
+	m.pinAddress()
+	m.run("rm /var/lib/dhcp/*.leases && echo 'retry 10;' >>/etc/dhcp/dhclient.conf")
 	// A start timeout that is shorter than the router's boot.
-	m.run(`for u in controld noded; do mkdir -p /etc/systemd/system/$u.service.d; printf '[Service]\nTimeoutStartSec=20\n` +
+	m.run(`for u in controld noded; do mkdir -p /etc/systemd/system/$u.service.d; printf '[Service]\nTimeoutStartSec=90\n` +
 		`' >/etc/systemd/system/$u.service.d/test.conf; done; sync`)
 	m.cutPower()
 	l.routerOff()
@@ -46,7 +49,7 @@ func TestMachineBootsBeforeItsRouter(t *testing.T) {
 	for _, unit := range []string{"controld", "noded"} {
 		m.is("waiting for an address", "systemctl show -p StatusText "+unit)
 	}
-	time.Sleep(time.Minute) // well beyond the timeout and systemd's start limit of five in ten seconds
+	time.Sleep(2 * time.Minute) // well beyond the timeout and systemd's start limit of five in ten seconds
 	for _, unit := range []string{"controld", "noded"} {
 		if got := m.run("systemctl show -p ActiveState -p NRestarts " + unit); !strings.Contains(got, "=activating") ||
 			!strings.Contains(got, "NRestarts=0") {

@@ -49,8 +49,9 @@ func TestCgroupV2(t *testing.T) {
 	for _, tests := range cgroupTests {
 		t.Run(path.Base(tests.pkg), func(t *testing.T) {
 			names := strings.Fields(tests.names)
-			out := m.of(t).run(fmt.Sprintf("cd /mnt/%s && CI=true TMPDIR=/scratch WHERRY_BIN=/mnt/bin WHERRY_TOOLS=/mnt/tools "+
-				"./test -test.v -test.run '^(%s)$' %s", tests.pkg, strings.Join(names, "|"), tests.flags))
+			script := fmt.Sprintf("cd /mnt/%s && CI=true TMPDIR=/scratch WHERRY_BIN=/mnt/bin WHERRY_TOOLS=/mnt/tools "+
+				"./test -test.v -test.run '^(%s)$' %s", tests.pkg, strings.Join(names, "|"), tests.flags)
+			out := m.of(t).runWithin(4*patience, script)
 			t.Log(out)
 			for _, name := range names {
 				if !strings.Contains(out, "--- PASS: "+name+" ") {

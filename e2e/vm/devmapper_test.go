@@ -33,7 +33,7 @@ func TestDriverWithDeviceMapper(t *testing.T) {
 			"../../internal/volumes/local")
 	})
 	const tests = `^Test(Mapped.*|Volume|Data|Damage|DamagedVolumeWaitsForItsLastMount|Refusals|SnapshotWithoutPods|RevertKeepsSize)$`
-	out := m.run("./local.test -test.v -test.run '" + tests + "'")
+	out := m.runWithin(3*patience, "./local.test -test.v -test.run '"+tests+"'")
 	t.Log(out)
 	if strings.Contains(out, "--- SKIP") || !strings.Contains(out, "--- PASS: TestMapped") {
 		t.Error("the tests of device-mapper have not run")

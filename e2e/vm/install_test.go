@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -11,6 +12,7 @@ const install = "apt install ./wherry.deb"
 // units.
 const traces = `
 ls /sys/class/net
+cat /proc/sys/net/ipv4/ip_forward
 findmnt -rno TARGET | grep -v '^/mnt'
 find /sys/fs/cgroup -type d -name '*wherry*' -o -type d -name '*noded*' -o -type d -name '*controld*'
 ls -d /run/wherry 2>/dev/null
@@ -33,9 +35,12 @@ func TestPurge(t *testing.T) {
 	if out := m.run("apt-get purge -y wherry 2>&1"); !strings.Contains(out, "/var/lib/wherry") {
 		t.Errorf("apt does not say where the data is:\n%s", out)
 	}
-	if after := m.run(traces); after != before {
-		t.Errorf("before the cluster:\n%s\nafter apt purge:\n%s", before, after)
-	}
+	eventually(t, func() error { // systemd unloads units in the background
+		if after := m.run(traces); after != before {
+			return fmt.Errorf("before the cluster:\n%s\nafter apt purge:\n%s", before, after)
+		}
+		return nil
+	})
 	m.run("test -e /var/lib/wherry/controld -a ! -e /usr/bin/noded")
 }
 

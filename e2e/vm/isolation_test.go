@@ -63,7 +63,7 @@ func TestUserNamespaces(t *testing.T) {
 	l := newLAN(t)
 	m := l.machines(1)[0]
 	cluster(m, m)
-	m.run(`wherry -n kube-system patch configmap wherry -p '{"data":{"default-user-namespaces":"true"}}'`)
+	m.configure(`default-user-namespaces: "true"`)
 	m.apply(`
 {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data},
  spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 64Mi}}}}

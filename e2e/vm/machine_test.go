@@ -144,6 +144,12 @@ func (s system) processor() (options, clock string) {
 // address returns the machine's address in the LAN.
 func (m *machine) address() string { return network + strconv.Itoa(m.lan.lease+m.n) }
 
+// pinAddress ends DHCP until the next boot. The machine keeps its address.
+func (m *machine) pinAddress() {
+	m.t.Helper()
+	m.run("pkill dhclient; ip addr replace " + m.address() + "/24 dev enp0s5 valid_lft forever preferred_lft forever")
+}
+
 // up waits until the machine accepts commands.
 func (m *machine) up() {
 	m.t.Helper()
@@ -175,14 +181,14 @@ func (m *machine) powerOff() {
 }
 
 // try runs a shell command on the machine and returns its output.
-func (m *machine) try(script string) (string, error) { return m.ssh(script) }
+func (m *machine) try(script string) (string, error) { return m.ssh(patience, script) }
 
 // ssh uses the machine's link-local IPv6 address, which does not depend on the router.
-func (m *machine) ssh(script string, options ...string) (string, error) {
+func (m *machine) ssh(limit time.Duration, script string, options ...string) (string, error) {
 	if !m.qemu.running() {
 		return "", fmt.Errorf("%s: %w", m.name, errOff)
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.t.Context()), patience) // usable in cleanup functions
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.t.Context()), limit) // usable in cleanup functions
 	defer cancel()
 	host := fmt.Sprintf("root@fe80::5054:ff:fe77:%x%%%s", m.n, bridge)
 	args := append([]string{
@@ -204,7 +210,13 @@ func (m *machine) ssh(script string, options ...string) (string, error) {
 // run is like try, but fails the test on an error.
 func (m *machine) run(script string) string {
 	m.t.Helper()
-	out, err := m.try(script)
+	return m.runWithin(patience, script)
+}
+
+// runWithin is like run, for a command that does more than wait for one condition.
+func (m *machine) runWithin(limit time.Duration, script string) string {
+	m.t.Helper()
+	out, err := m.ssh(limit, script)
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -240,6 +252,7 @@ func cluster(member *machine, nodes ...*machine) {
 		create += " --control-only"
 	}
 	join := joinLine.FindString(member.run(create))
+	member.configure(slowNodes)
 	for _, n := range nodes {
 		if n != member {
 			n.run(join)
@@ -253,6 +266,16 @@ func cluster(member *machine, nodes ...*machine) {
 		return err
 	})
 	member.run("wherry image import images.tar")
+}
+
+// slowNodes are settings with which a busy node is not lost, and pods stay on their machines however long a boot takes.
+const slowNodes = `node-monitor-grace-period: 2m, default-unreachable-toleration-seconds: "86400", ` +
+	`default-not-ready-toleration-seconds: "86400"`
+
+// configure changes settings of the cluster, which are given as "KEY: VALUE, …".
+func (m *machine) configure(settings string) {
+	m.t.Helper()
+	m.run("wherry -n kube-system patch configmap wherry -p 'data: {" + settings + "}'")
 }
 
 // apply creates objects from a manifest.

@@ -37,7 +37,7 @@ func visible(out string) string {
 // types runs a command in a terminal, adds both to the screen, and returns the text that remains visible.
 func (m *machine) types(screen *strings.Builder, line string) string {
 	m.t.Helper()
-	out, err := m.ssh("stty cols 120 rows 50; export TERM=xterm; "+line, "-tt")
+	out, err := m.ssh(patience, "stty cols 120 rows 50; export TERM=xterm; "+line, "-tt")
 	out = visible(out)
 	fmt.Fprintf(screen, "root@%s:~# %s\n%s\n", m.name, line, out)
 	if err != nil {

@@ -24,6 +24,7 @@ func TestNFSServerThatHangs(t *testing.T) {
 	l := newLAN(t)
 	all := l.machines(2)
 	node, server := all[0], all[1]
+	server.pinAddress() // after the outage, dhclient would wait up to eight minutes
 	share := server.shares()
 	cluster(node, node)
 	node.apply(`

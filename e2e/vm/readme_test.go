@@ -125,10 +125,8 @@ func typeReadme(c1, n1 *machine) (last string) {
 			n1.types(&screen, last)
 		}
 		if joinLine.MatchString(last) {
+			c1.configure(slowNodes)
 			c1.run("wherry image import images.tar")
-			// The pods must stay on their machines, however long a boot takes.
-			c1.run(`wherry -n kube-system patch configmap wherry -p 'data: {default-unreachable-toleration-seconds: "86400", ` +
-				`default-not-ready-toleration-seconds: "86400"}'`)
 		}
 	}
 	c1.run("wherry rollout status deployment web --timeout=9m")

@@ -64,8 +64,7 @@ func countingMachine(t *testing.T) *machine {
 	sys := installed
 	sys.counted = true // the suite's pods have to start with a hundredth of a processor
 	m := newLAN(t).boot(sys, 1)[0]
-	// By its slow clock, the machine would renew the lease too late.
-	m.run("pkill dhclient; ip addr replace " + m.address() + "/24 dev enp0s5 valid_lft forever preferred_lft forever")
+	m.pinAddress() // by its slow clock, the machine would renew the lease too late
 	cluster(m, m)
 	return m
 }

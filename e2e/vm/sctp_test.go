@@ -33,7 +33,7 @@ func TestSCTP(t *testing.T) {
 	node.run(dualStack)
 	cluster(node, node)
 	const balancer = network + "250"
-	node.run("wherry -n kube-system patch configmap wherry -p 'data: {load-balancer-addresses: " + balancer + "}'")
+	node.configure("load-balancer-addresses: " + balancer)
 	for _, name := range []string{"server", "client"} {
 		node.apply(`
 apiVersion: v1

@@ -112,8 +112,8 @@ wait`
 func TestSnapshotsOnExt4(t *testing.T) {
 	m := bootWith(t, installed, writePostgres)
 	cluster(m, m)
-	m.run("wherry image import postgres.tar")
-	m.run(`wherry -n kube-system patch configmap wherry -p 'data: {backup-max-pause: 1ms, backup-schedule: never}'`)
+	m.runWithin(3*patience, "wherry image import postgres.tar")
+	m.configure("backup-max-pause: 1ms, backup-schedule: never")
 	m.apply(`
 apiVersion: v1
 kind: PersistentVolumeClaim

@@ -46,17 +46,14 @@ func TestScheduledBackups(t *testing.T) {
 		m.run("mkdir /nas && mount " + member.address() + ":/srv/data /nas")
 	}
 	member.startWriter()
-	set := func(data string) {
-		member.run(`wherry -n kube-system patch configmap wherry -p 'data: {` + data + `}'`)
-	}
-	set("backup-max-pause: 10m")
+	member.configure("backup-max-pause: 10m")
 	member.run("echo secret | wherry backup configure /nas --passphrase-file -")
 	const succeeded = `wherry get --raw /metrics | grep '%s_last_success.*claim="data"} [1-9]'`
-	set(`backup-schedule: "* * * * *"`)
+	member.configure(`backup-schedule: "* * * * *"`)
 	member.is("data", fmt.Sprintf(succeeded, "backup"))
-	set(`backup-schedule: never, backup-drill-schedule: "* * * * *"`)
+	member.configure(`backup-schedule: never, backup-drill-schedule: "* * * * *"`)
 	member.is("data", fmt.Sprintf(succeeded, "drill"))
-	set("backup-drill-schedule: never")
+	member.configure("backup-drill-schedule: never")
 	node.is("low", `cd "$(find /sys/fs/cgroup -type d -name backups)" && test "$(cat cpu.weight)" -lt 20 && echo low`)
 	member.run("wherry restore pvc/data --to last-backup --as old --yes")
 	member.is("line", "wherry volume export old - | tar -xO ./user")
