@@ -86,7 +86,7 @@ func (m *machine) create() {
 
 // emulationParameters are kernel parameters that save an emulated machine time, and keep it from taking a busy host for a hang.
 const emulationParameters = " mitigations=off nokaslr norandmaps cryptomgr.notests no_timer_check nosoftlockup " +
-	"rcupdate.rcu_cpu_stall_suppress=1"
+	"rcupdate.rcu_cpu_stall_suppress=1 systemd.default_timeout_start_sec=10min"
 
 // powerOn starts the machine without waiting for the boot; see up. As under Vagrant, the machine has two network cards.
 // The first is behind a NAT, has the address 10.0.2.15 on every machine, and has the default route. The second is in the LAN.

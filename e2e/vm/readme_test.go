@@ -50,6 +50,8 @@ func TestREADME(t *testing.T) {
 		for _, m := range all {
 			m.is("<active active>", `echo "<"$(systemctl is-active firewalld docker)">"`)
 			m.is("flags owner", "nft list table inet firewalld")
+			// Docker looks for firewalld only once. If a slow firewalld has not answered then, it rejects the containers' connections.
+			m.run("journalctl -b -u docker | grep -q Firewalld: || systemctl restart docker")
 		}
 	}
 	t.Cleanup(func() {
@@ -58,18 +60,24 @@ func TestREADME(t *testing.T) {
 		}
 	})
 	awaitServices()
+	n1.run(runContainers)
+	checkDocker := func() {
+		t.Helper()
+		l.is("hello from docker", get(n1.address()+" 8080"))
+		n1.is("1 packets received", "docker exec client ping -c 1 "+routerAddr)
+	}
+	checkDocker()
+	t.Log("Docker works without Wherry")
 	c1.run("mkdir gitea && echo '" + giteaYAML + "' >gitea/compose.yaml")
 	curl := typeReadme(c1, n1)
 	pod := c1.run("wherry get pods --field-selector spec.nodeName=" + n1.name + " -o 'jsonpath={.items[0].metadata.name}'")
 	checkApplications := func(starts int) {
 		l.is("hello from "+pod, "env -i timeout 20 "+curl) // without a proxy
 		l.is(strings.Repeat("started.", starts), get(c1.address()+" 3000"))
-		l.is("hello from docker", get(n1.address()+" 8080"))
-		n1.is("1 packets received", "docker exec client ping -c 1 "+routerAddr)
+		checkDocker()
 		c1.is("1 packets received", "wherry exec "+pod+" -- ping -c 1 "+routerAddr)
 		t.Log("the applications answer")
 	}
-	n1.run(runContainers)
 	checkApplications(1)
 
 	for _, m := range []*machine{n1, c1} {
