@@ -344,3 +344,14 @@ func TestQuotaLimitsTheSizeOfEvents(t *testing.T) {
 		wants(t, put("demo", "new", size), nil, "")
 	})
 }
+
+func TestLocalPathCountsAsLocal(t *testing.T) {
+	c := local(t)
+	c.must(c.create("resourcequotas", "demo", `{metadata: {name: q},
+spec: {hard: {local.storageclass.storage.k8s.io/requests.storage: 1Gi}}}`))
+	_, err := c.create("persistentvolumeclaims", "demo", `{metadata: {name: a},
+spec: {storageClassName: local-path, accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}}`)
+	if err == nil || !strings.Contains(err.Error(), "exceeded quota") {
+		t.Errorf("a claim of the class local-path beyond the quota of local: got %v, want a refusal", err)
+	}
+}

@@ -105,8 +105,9 @@ func snapshotUsage(snapshot api.Object) corev1.ResourceList {
 	if !ok {
 		return corev1.ResourceList{}
 	}
-	return corev1.ResourceList{
-		corev1.ResourceRequestsStorage: charge.Size,
-		corev1.ResourceName(charge.Class+classInfix) + corev1.ResourceRequestsStorage: charge.Size,
+	used := corev1.ResourceList{corev1.ResourceRequestsStorage: charge.Size}
+	for _, class := range chargedClasses(charge.Class) {
+		used[corev1.ResourceName(class+classInfix)+corev1.ResourceRequestsStorage] = charge.Size
 	}
+	return used
 }
