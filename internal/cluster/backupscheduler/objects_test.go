@@ -118,8 +118,10 @@ func (b *bed) loseNode(name string) {
 }
 
 // addClaim adds a claim of 1 GiB with a new volume that has data, and returns the name of its series.
-func (b *bed) addClaim(name, node string) string {
-	claim := &corev1.PersistentVolumeClaim{ObjectMeta: b.meta(shop, name)}
+func (b *bed) addClaim(name, node string) string { return b.addClaimIn(shop, name, node) }
+
+func (b *bed) addClaimIn(namespace, name, node string) string {
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: b.meta(namespace, name)}
 	claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
 	claim.Spec.VolumeName = "pvc-" + string(claim.UID)
 	v := claims.LocalVolume(claim.Spec.VolumeName, claim, &storagev1.StorageClass{}, node)
@@ -129,7 +131,7 @@ func (b *bed) addClaim(name, node string) string {
 	b.locked(func() { b.disks[node][claims.Handle(v)] = "new" })
 	b.put("persistentvolumeclaims", claim)
 	b.put("persistentvolumes", v)
-	return fmt.Sprintf("%s_%s_%s_1", shop, name, v.UID)
+	return fmt.Sprintf("%s_%s_%s_1", namespace, name, v.UID)
 }
 
 // deleteClaim deletes the claim and the volume of a series.

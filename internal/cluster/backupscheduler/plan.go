@@ -1,6 +1,7 @@
 package backupscheduler
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -8,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -86,8 +88,9 @@ func (v view) settled(e *backupcatalog.Entry) bool {
 // planBackups returns a task for the due backups of each namespace on each node, the longest waiting first.
 func planBackups(v view) []task {
 	entries := slices.Clone(v.Data())
+	last := lastTurns(v)
 	slices.SortStableFunc(entries, func(a, b *backupcatalog.Entry) int {
-		return a.Backup.Tried.Compare(b.Backup.Tried)
+		return cmp.Or(last[turnOf(a)].Compare(last[turnOf(b)]), a.Backup.Tried.Compare(b.Backup.Tried))
 	})
 	var tasks []task
 	planned := map[*backupcatalog.Entry]bool{}
@@ -100,7 +103,7 @@ func planBackups(v view) []task {
 		if len(group) == 0 {
 			continue
 		}
-		needs := []string{"backup of " + e.Namespace() + " on " + e.Node}
+		needs := []string{turnOf(e)}
 		for _, member := range group {
 			planned[member] = true
 			needs = append(needs, member.Name)
@@ -114,6 +117,21 @@ func planBackups(v view) []task {
 		})
 	}
 	return tasks
+}
+
+// turnOf names the turn that the backups of a namespace on a node share.
+func turnOf(e *backupcatalog.Entry) string { return "backup of " + e.Namespace() + " on " + e.Node }
+
+// lastTurns returns when each turn was last used. The date of a single series would put an editor first for good, by claims that are
+// new, or whose backups never end.
+func lastTurns(v view) map[string]time.Time {
+	last := map[string]time.Time{}
+	for _, e := range v.Data() {
+		if at := wallclock.Later(e.Backup.Tried, e.Withdrawn); !wallclock.Ahead(at, v.now) {
+			last[turnOf(e)] = wallclock.Later(last[turnOf(e)], at)
+		}
+	}
+	return last
 }
 
 // groupsWith returns the groups that are due in the namespace and on the node of first, or nil if the group of first is not due.

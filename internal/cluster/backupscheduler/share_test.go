@@ -1,6 +1,7 @@
 package backupscheduler
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -263,5 +264,33 @@ func TestShareOfDeletedClaims(t *testing.T) {
 		next := b.addClaim("next", "n1")
 		b.backUp(next, "text", fromClone)
 		b.says("after a series was removed", b.entry(next).Backup.Error, "")
+	})
+}
+
+// An editor withdraws each backup before it counts as long, and has the next claim due by then.
+func TestWithdrawnBackupsDelayNoOtherNamespace(t *testing.T) {
+	run(t, "on their node", func(b *bed) {
+		const count = 10
+		other := b.addClaimIn("office", "data", "n1")
+		name := func(turn int) string { return fmt.Sprint("claim", turn%count) }
+		for i := range count {
+			b.addClaim(name(i), "n1")
+		}
+		b.backUp(other, "text", fromClone)
+		b.request(wherryv1.BackupTask_BACKUP_TASK_BACKUP, other)
+		withdrawal, cancel := context.WithCancelCause(b.Context())
+		cancel(errObsolete)
+		for turn := range 3 * count {
+			b.schedule(name(turn), everyMinute)
+			first := planBackups(b.view())[0]
+			if first.id == "backup "+other {
+				b.equal("turns of the editor", turn, 1)
+				return
+			}
+			b.jump(longAfter - time.Minute)
+			b.schedule(name(turn), claims.Never)
+			b.says("the withdrawn backup", messageOf(first.run(withdrawal)), "canceled")
+		}
+		b.Error("the other namespace has had no turn in two hours")
 	})
 }
