@@ -2,6 +2,7 @@ package imageupdates
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/store"
@@ -260,6 +262,33 @@ func TestQuestionsArePaced(t *testing.T) {
 		c.outdated()
 		if took := time.Since(began); took != 4*requestGap {
 			c.Errorf("five questions took %v, want %v", took, 4*requestGap)
+		}
+	})
+}
+
+func TestCancelledChecksDelayNoOtherNamespace(t *testing.T) {
+	inCluster(t, func(c *testCluster) {
+		c.push("app:1", "app:2")
+		for _, namespace := range []string{"a", "b"} {
+			c.put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}})
+			c.complete(deployment(namespace+"/web", "app:1"))
+		}
+		check := func(namespace string, timeout time.Duration) error {
+			ctx, cancel := context.WithTimeout(c.Context(), timeout)
+			defer cancel()
+			return c.checker.Check(ctx, namespace, Rights{everything, everything}, func(*wherryv1.CheckImagesResponse) error { return nil })
+		}
+		for range 100 {
+			if err := check("a", time.Millisecond); !errors.Is(err, context.DeadlineExceeded) {
+				c.Fatalf("a check with a short deadline: got %v, want a timeout", err)
+			}
+		}
+		began := time.Now()
+		if err := check("b", time.Hour); err != nil {
+			c.Fatal(err)
+		}
+		if took := time.Since(began); took > 2*requestGap {
+			c.Errorf("two questions of another namespace took %v, want at most %v", took, 2*requestGap)
 		}
 	})
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/gen/internalv1"
-	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/health/problems"
 )
 
@@ -30,17 +29,19 @@ type pacer struct {
 	paused map[account]time.Time
 }
 
-// wait waits for the turn of a question. It returns a failure if the account is paused, or if ctx ends.
+// wait waits for the turn of a question. It returns a failure if the account is paused, or if ctx has ended.
 func (p *pacer) wait(ctx context.Context, a account) *failure {
+	if ctx.Err() != nil {
+		return &failure{text: fmt.Sprintf("the check of this namespace has reached its time limit of %v", namespaceTimeout)}
+	}
 	turn, pausedUntil := p.reserve(a)
 	if !pausedUntil.IsZero() {
 		// The registry's own message may name a repository of another namespace.
 		return &failure{text: a.registry + " limits the rate of requests, so Wherry does not ask it before " +
 			pausedUntil.UTC().Format(time.RFC3339), retry: pausedUntil}
 	}
-	if !wake.Sleep(ctx, time.Until(turn)) || ctx.Err() != nil {
-		return &failure{text: fmt.Sprintf("the check of this namespace has reached its time limit of %v", namespaceTimeout)}
-	}
+	// A cancelled check waits too, so that a namespace holds one turn at a time, and cannot book the turns of the coming days.
+	time.Sleep(time.Until(turn))
 	return nil
 }
 
