@@ -27,11 +27,13 @@ const (
 	// one request asks concurrently.
 	usageTimeout = 5 * time.Second
 	usageAtOnce  = 32
+	// historyShare takes the place of a namespace in the nodes' tunnels. Every user may ask for any number of histories at once.
+	historyShare = "(usage histories)"
 )
 
 // Nodes calls the nodes. dispatch.Server provides it.
 type Nodes interface {
-	Client(node string) internalv1.NodeClient
+	ClientFor(node, namespace string) internalv1.NodeClient
 	Connected(node string) bool
 }
 
@@ -47,13 +49,13 @@ func New(state store.Reader, nodes Nodes, log *slog.Logger) *Reader {
 	return &Reader{store: state, nodes: nodes, log: log}
 }
 
-// usage returns the latest measurements, by node.
-func (s *Reader) usage(ctx context.Context, nodes []string) map[string]*internalv1.UsageResponse {
+// usage returns the latest measurements, by node. The calls count against the share of namespace, unless it is empty.
+func (s *Reader) usage(ctx context.Context, namespace string, nodes []string) map[string]*internalv1.UsageResponse {
 	out := map[string]*internalv1.UsageResponse{}
 	call := func(ctx context.Context, c internalv1.NodeClient) (*internalv1.UsageResponse, error) {
 		return c.Usage(ctx, &internalv1.UsageRequest{})
 	}
-	askAll(ctx, s, nodes, call, func(node string, u *internalv1.UsageResponse) { out[node] = u })
+	askAll(ctx, s, namespace, nodes, call, func(node string, u *internalv1.UsageResponse) { out[node] = u })
 	return out
 }
 
@@ -65,12 +67,12 @@ func (s *Reader) History(
 		answer, err := c.History(ctx, &internalv1.HistoryRequest{Request: r})
 		return answer.GetResponse(), err
 	}
-	askAll(ctx, s, nodes, call, visit)
+	askAll(ctx, s, historyShare, nodes, call, visit)
 }
 
 // askAll calls the connected nodes, and passes their answers to visit, one at a time.
 func askAll[A any](
-	ctx context.Context, s *Reader, nodes []string,
+	ctx context.Context, s *Reader, share string, nodes []string,
 	call func(context.Context, internalv1.NodeClient) (A, error), visit func(node string, answer A),
 ) {
 	ctx, cancel := context.WithTimeout(ctx, usageTimeout)
@@ -85,7 +87,7 @@ func askAll[A any](
 		places <- struct{}{}
 		group.Go(func() {
 			defer func() { <-places }()
-			answer, err := call(ctx, s.nodes.Client(node))
+			answer, err := call(ctx, s.nodes.ClientFor(node, share))
 			if err != nil {
 				s.log.Debug("node did not report its resource usage", "node", node, "err", err)
 				return
@@ -105,7 +107,7 @@ func (s *Reader) NodeMetrics(ctx context.Context, _ api.User, t api.Target) (api
 		return nil, err
 	}
 	if r, ok := snap.Get(api.Key{Resource: "nodes", Name: t.Name}); ok {
-		if u := s.usage(ctx, []string{t.Name})[t.Name]; u != nil {
+		if u := s.usage(ctx, "", []string{t.Name})[t.Name]; u != nil {
 			return nodeMetrics(r, u.GetNode()), nil
 		}
 	}
@@ -127,7 +129,7 @@ func (s *Reader) ListNodeMetrics(ctx context.Context, _ api.User, _ api.Target, 
 		}
 	}
 	var out []api.Object
-	for name, u := range s.usage(ctx, nodes) {
+	for name, u := range s.usage(ctx, "", nodes) {
 		out = append(out, nodeMetrics(records[name], u.GetNode()))
 	}
 	return out, nil
@@ -135,7 +137,7 @@ func (s *Reader) ListNodeMetrics(ctx context.Context, _ api.User, _ api.Target, 
 
 // PodMetrics returns the resource usage of one pod.
 func (s *Reader) PodMetrics(ctx context.Context, _ api.User, t api.Target) (api.Object, error) {
-	all, err := s.podMetrics(ctx, func(snap *store.Snapshot, add func(*api.Record)) {
+	all, err := s.podMetrics(ctx, t.Namespace, func(snap *store.Snapshot, add func(*api.Record)) {
 		if r, ok := snap.Get(api.Key{Resource: "pods", Namespace: t.Namespace, Name: t.Name}); ok {
 			add(r)
 		}
@@ -151,7 +153,7 @@ func (s *Reader) PodMetrics(ctx context.Context, _ api.User, t api.Target) (api.
 
 // ListPodMetrics returns the resource usage of the pods in a namespace, or in all.
 func (s *Reader) ListPodMetrics(ctx context.Context, _ api.User, t api.Target, sel api.Selection) ([]api.Object, error) {
-	return s.podMetrics(ctx, func(snap *store.Snapshot, add func(*api.Record)) {
+	return s.podMetrics(ctx, t.Namespace, func(snap *store.Snapshot, add func(*api.Record)) {
 		for r := range snap.Scan("pods", t.Namespace, api.Key{}) {
 			if selected(sel, r) {
 				add(r)
@@ -166,7 +168,9 @@ func selected(sel api.Selection, r *api.Record) bool {
 }
 
 // podMetrics returns the resource usage of the chosen pods that run.
-func (s *Reader) podMetrics(ctx context.Context, choose func(snap *store.Snapshot, add func(*api.Record))) ([]api.Object, error) {
+func (s *Reader) podMetrics(
+	ctx context.Context, namespace string, choose func(snap *store.Snapshot, add func(*api.Record)),
+) ([]api.Object, error) {
 	snap, err := s.store.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {
 		return nil, err
@@ -184,7 +188,7 @@ func (s *Reader) podMetrics(ctx context.Context, choose func(snap *store.Snapsho
 		}
 	})
 	var out []api.Object
-	for node, u := range s.usage(ctx, nodes) {
+	for node, u := range s.usage(ctx, namespace, nodes) {
 		for _, p := range u.GetPods() {
 			if r := pods[p.GetUid()]; r != nil && r.Index.Fields.Get("spec.nodeName") == node && len(p.GetContainers()) > 0 {
 				delete(pods, r.UID) // a pod counts once
