@@ -107,6 +107,9 @@ func (s *storeWriter) insert(
 		if err != nil {
 			return false, err
 		}
+		if err := checkReserve(r.Node, record); err != nil {
+			return false, err
+		}
 		changes = append(changes, store.Change{Op: store.Put, If: store.Cond{Absent: true}, Key: key, Record: record})
 		if k.Namespaced {
 			changes = append(changes, sameNamespace(snap, obj.GetNamespace()))

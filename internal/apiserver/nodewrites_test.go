@@ -231,6 +231,7 @@ resources: {requests: {storage: 2Gi}}}}`, claim, volume)))
 		{"pods", "p", "status", podIP("192.0.2.7"), "outside the node's pod ranges"},
 		{"pods", "p", "status", podIP("192.0.2.1"), "outside the node's pod ranges"},
 		{"pods", "host", "status", podIP("192.0.2.1"), ""},
+		{"pods", "p", "status", podIP("FD00:0::5"), "write it as fd00::5"},
 		{"pods", "host", "status", podIP("192.0.2.7"), "the addresses of its node"},
 		{"pods", "host", "status", podIP("127.0.0.1"), "the addresses of its node"},
 		{"pods", "p", "status", `{"metadata": {"finalizers": ["a.io/stay"]}}`, "metadata.finalizers"},
@@ -291,7 +292,8 @@ func TestNodeCannotTakeABalancersAddress(t *testing.T) {
 	}
 	for _, tt := range []struct{ what, ip, owner string }{
 		{"an assigned address of the pool", "192.0.2.241", "demo/s0"},
-		{"the same in another notation", "::ffff:192.0.2.241", "demo/s0"},
+		{"the same in another notation", "::ffff:192.0.2.241", "write it as 192.0.2.241"},
+		{"a free address in another notation", "::ffff:192.0.2.242", "write it as 192.0.2.242"},
 		{"an address of another load balancer", "192.0.2.9", "demo/s2"},
 		{"a free address of the pool", "192.0.2.242", ""},
 		{"an address that a node has given up", "192.0.2.3", ""},
@@ -348,4 +350,40 @@ func TestReadyStaysTheLastCondition(t *testing.T) {
 	if len(got) != 3 || got[2].Type != corev1.NodeReady {
 		t.Errorf("the conditions are %+v, want three with Ready as the last", got)
 	}
+}
+
+func TestNodeLeavesRoomForTaintsAndDeletions(t *testing.T) {
+	c, ctx := local(t), t.Context()
+	_, err := c.api.As(node("n1")).RegisterNode(ctx, wanted("n1", nil))
+	wants(t, err, nil, "")
+	c.boundPod(`{metadata: {name: p}, spec: {containers: [{name: a, image: a}]}}`, "n1")
+	for _, key := range []api.Key{{Resource: "nodes", Name: "n1"}, {Resource: "pods", Namespace: "demo", Name: "p"}} {
+		small := c.snapshot().Lookup(key)
+		size := 0
+		for step := 1 << 20; step > 0; step /= 2 { // finds the largest status that is accepted
+			padded := small.DeepCopyObject().(api.Object)
+			padded.SetResourceVersion("")
+			for left := size + step; left > 0; left -= 16000 {
+				text := strings.Repeat("x", min(left, 16000))
+				switch o := padded.(type) {
+				case *corev1.Node:
+					o.Status.VolumesInUse = append(o.Status.VolumesInUse, corev1.UniqueVolumeName(text))
+				case *corev1.Pod:
+					name := corev1.PodConditionType(fmt.Sprint("c", len(o.Status.Conditions)))
+					o.Status.Conditions = append(o.Status.Conditions, corev1.PodCondition{Type: name, Status: "True", Message: text})
+				}
+			}
+			_, err := c.api.As(node("n1")).UpdateStatus(ctx, padded)
+			if err == nil {
+				size += step
+			} else {
+				wants(t, err, apierr.ErrTooLarge, "")
+			}
+		}
+	}
+	taint := []byte(`[{"op": "add", "path": "/spec/taints/-", "value": {"key": "untrusted", "effect": "NoExecute"}}]`)
+	_, err = c.api.Patch(ctx, admin, c.at("nodes", "", "n1", ""), types.JSONPatchType, taint, api.WriteOptions{})
+	wants(t, err, nil, "")
+	_, err = c.delete("pods", "demo", "p", metav1.DeleteOptions{})
+	wants(t, err, nil, "")
 }

@@ -185,11 +185,11 @@ func ownedByNode(t corev1.PodConditionType) bool {
 // ReportPod stores the pod status that a node reports. It keeps the parts that
 // other components write: scheduling, disruption and readiness gates.
 func (d *Direct) ReportPod(ctx context.Context, namespace, name, uid string, status *corev1.PodStatus) error {
-	err := d.writePodStatus(ctx, namespace, name, uid, status)
+	err := d.writePodStatus(ctx, namespace, name, uid, status, false)
 	// The old status must not stay in place of a status that can never be stored: its address passes to another namespace's pod.
 	writeBrief := func(reason string) error {
 		brief := &corev1.PodStatus{Phase: status.Phase, QOSClass: status.QOSClass, Reason: reason}
-		return d.writePodStatus(ctx, namespace, name, uid, brief)
+		return d.writePodStatus(ctx, namespace, name, uid, brief, true)
 	}
 	switch {
 	case apierr.IsForeign(err):
@@ -204,13 +204,13 @@ func (d *Direct) ReportPod(ctx context.Context, namespace, name, uid string, sta
 	}
 }
 
-func (d *Direct) writePodStatus(ctx context.Context, namespace, name, uid string, status *corev1.PodStatus) error {
+func (d *Direct) writePodStatus(ctx context.Context, namespace, name, uid string, status *corev1.PodStatus, brief bool) error {
 	t := api.Target{Version: "v1", Resource: "pods", Namespace: namespace, Name: name, Subresource: "status"}
 	k, err := d.s.authorizedKind(d.user, t, "update")
 	if err != nil {
 		return err
 	}
-	_, err = d.s.writer.modify(ctx, d.user, k, write{target: t, change: func(old api.Object) (api.Object, []string, error) {
+	_, err = d.s.writer.modify(ctx, d.user, k, write{target: t, brief: brief, change: func(old api.Object) (api.Object, []string, error) {
 		pod := old.DeepCopyObject().(*corev1.Pod)
 		if string(pod.UID) != uid {
 			return nil, nil, apierr.Conflict("pods", name,
@@ -255,4 +255,23 @@ func mergePodConditions(old, reported []corev1.PodCondition) []corev1.PodConditi
 		}
 	}
 	return out
+}
+
+// reservedBytes is the room that a node must leave in each object.
+const reservedBytes = 64 << 10
+
+// checkReserve keeps a node from filling an object: nobody could taint a full Node, or delete a full pod. node is "" for other users.
+func checkReserve(node string, r *api.Record) error {
+	if node == "" {
+		return nil
+	}
+	size := r.Len()
+	for key, value := range r.Index.Labels { // the store has them twice
+		size += len(key) + len(value)
+	}
+	limit := store.Limits{}.WithDefaults().CommandBytes - reservedBytes
+	if size > limit {
+		return apierr.TooLarge("a node's write of %d bytes is over the limit of %d", size, limit)
+	}
+	return nil
 }

@@ -39,6 +39,8 @@ type write struct {
 	patch bool
 	// scale means that the client writes the object as a Scale.
 	scale bool
+	// brief means that the server has reduced a node's status to the minimum, so checkReserve does not apply.
+	brief bool
 	// absent returns the object to create if none exists. If absent is nil, the
 	// result is a 404.
 	absent func() (api.Object, error)
@@ -288,6 +290,9 @@ func (s *storeWriter) replace(
 	}
 	next, err := k.Record(obj)
 	if err != nil {
+		return api.Value{}, false, err
+	}
+	if err := checkReserve(asked.Node, next); err != nil && !w.brief {
 		return api.Value{}, false, err
 	}
 	warned := append(warnings(requested, obj, old, sub), asked.Warnings...)

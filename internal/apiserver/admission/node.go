@@ -60,13 +60,20 @@ func ownNode(r *Request) error {
 			return fmt.Errorf("report %s %q in status.addresses: only its name and addresses that other machines can reach",
 				a.Type, a.Address)
 		}
+		if !isCanonical(a.Address, ip) {
+			return fmt.Errorf("report %s in status.addresses: write it as %s", a.Address, ip.Unmap())
+		}
 		// The address of another node is accepted: nodes may swap addresses, and cannot report that at the same moment.
-		if owner := cmp.Or(rangeOwner(r.Snapshot, ip.Unmap()), balancerOwner(r.Snapshot, ip.Unmap())); owner != "" {
+		if owner := cmp.Or(rangeOwner(r.Snapshot, ip), balancerOwner(r.Snapshot, ip)); owner != "" {
 			return fmt.Errorf("report %s in status.addresses: the address belongs to %s; give the node another address", ip, owner)
 		}
 	}
 	return nil
 }
+
+// isCanonical reports whether text is the usual notation of ip. Another notation would escape comparisons, and would make the
+// Services and EndpointSlices that list the address invalid.
+func isCanonical(text string, ip netip.Addr) bool { return text == ip.Unmap().String() }
 
 // reachableAddress reports whether ip can lead other machines to a node. A loopback address would lead each of them to
 // itself, and an IPv6 link-local address needs a zone, which has a meaning only on one machine.
@@ -160,6 +167,8 @@ func ownPod(r *Request) error {
 		switch {
 		case err != nil:
 			return fmt.Errorf("report %q in status.podIPs: %w", text, err)
+		case !isCanonical(text, ip):
+			return fmt.Errorf("report %s in status.podIPs: write it as %s", text, ip.Unmap())
 		case old.Spec.HostNetwork && !hasAddress(self, ip):
 			return fmt.Errorf("report %s in status.podIPs: a pod with hostNetwork has the addresses of its node", ip)
 		case !old.Spec.HostNetwork && !inRanges(self.Spec.PodCIDRs, ip):
