@@ -63,5 +63,5 @@ func appendReset(out []gateways.Status, obj *api.Dynamic) []gateways.Status {
 			Type: kind, Status: metav1.ConditionUnknown, Reason: string(gatewayv1.GatewayReasonPending), Message: "Waiting for controller",
 		})
 	}
-	return append(out, gateways.Status{Object: obj, Value: commonStatus{list, gateways.IdleListeners(obj)}})
+	return append(out, gateways.Status{Object: obj, Value: commonStatus{list, gateways.IdleListeners(obj, gateways.Requirements(obj))}})
 }

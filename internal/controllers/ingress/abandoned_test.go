@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"maps"
 	"slices"
 	"testing"
 
@@ -22,7 +23,7 @@ func TestAbandonedListenerStillRequiresProtection(t *testing.T) {
 		t.Fatal(err)
 	}
 	obj.Content["status"] = status
-	if got, want := gateways.Requirements(obj), []string{"private"}; !slices.Equal(got, want) {
+	if got, want := slices.Sorted(maps.Keys(gateways.Requirements(obj))), []string{"private"}; !slices.Equal(got, want) {
 		t.Errorf("after the reset, the listeners %q require a protection, want %q", got, want)
 	}
 }

@@ -192,7 +192,8 @@ func (m *Model) addListeners(p *parent, list []gatewayv1.Listener) {
 	}
 	required := Requirements(p.object)
 	for _, l := range p.listeners {
-		l.Required = slices.Contains(required, l.Name)
+		l.Required = required[l.Name].Required
+		l.Specific = l.Specific || required[l.Name].Specific
 		if l.Protocol != "" {
 			m.place(l)
 		}
@@ -319,18 +320,20 @@ func (m *Model) listener(p *parent, spec *gatewayv1.Listener) *Listener {
 	l.readKinds(allowed.Kinds)
 	from := ptr.Deref(allowed.Namespaces, gatewayv1.RouteNamespaces{})
 	l.allowed = newNamespaces(p.object.Namespace, ptr.Deref(from.From, gatewayv1.NamespacesFromSame), from.Selector)
-	l.Protection = m.protectionOf(p, l.Name)
+	l.Protection, l.Specific = m.protectionOf(p, l.Name)
 	return l
 }
 
-// protectionOf returns the name of another implementation's policy for a listener, or "".
-func (m *Model) protectionOf(p *parent, listener string) string {
+// protectionOf returns the name of another implementation's policy for a listener, or "". It prefers a policy that is specific to
+// the listener or its ListenerSet.
+func (m *Model) protectionOf(p *parent, listener string) (name string, specific bool) {
 	g := p.gateway
-	name := m.protections.Of(protections.Subject{Kind: p.kind, Object: p.object, Section: listener, GatewayNamespace: g.Namespace})
-	if p.kind == kindSet && name == "" {
-		return m.protections.Of(protections.Subject{Kind: kindGateway, Object: g.Object, Section: listener})
+	own := protections.Subject{Kind: p.kind, Object: p.object, Section: listener, GatewayNamespace: g.Namespace}
+	own.OnlySection = p.kind == kindGateway
+	if name := m.protections.Of(own); name != "" {
+		return name, true
 	}
-	return name
+	return m.protections.Of(protections.Subject{Kind: kindGateway, Object: g.Object, Section: listener}), false
 }
 
 // protectingOption matches the TLS options by which other implementations demand client certificates.

@@ -13,10 +13,15 @@ import (
 // it. So deleting the policy, as by uninstalling that implementation, opens nothing.
 const conditionRequired = "ProtectionRequired"
 
+// reasonSpecific is the condition's reason if Requirement.Specific is set.
+const reasonSpecific = "UnsupportedListenerPolicy"
+
 // Requirement says whether a route or a listener still needs a protection in place of a policy.
 type Requirement struct {
 	// Required is what the stored status says.
 	Required bool
+	// Specific means that a policy has named the listener or its ListenerSet, so the Gateway's allow list does not replace it.
+	Specific bool
 	// Replaced is set by the Model's user when a protection of Wherry's applies. That ends the requirement.
 	Replaced bool
 }
@@ -27,36 +32,40 @@ func (r Requirement) condition(policy string) routes.Fault {
 	if policy == "" && !outstanding {
 		return routes.Fault{}
 	}
-	return routes.Faultf("UnsupportedPolicy", "another implementation's policy has protected it, so nothing is served without a login "+
-		"or an allow list")
+	reason := "UnsupportedPolicy"
+	if r.Specific {
+		reason = reasonSpecific
+	}
+	return routes.Faultf(reason, "another implementation's policy has protected it, so nothing is served without a login or an allow list")
 }
 
-// Requirements returns the names of the listeners whose stored status requires a protection. For a route, it returns "" for each
-// such parent. Nothing else in a status affects what is served.
-func Requirements(obj *api.Dynamic) (names []string) {
+// Requirements returns the requirements in a stored status, by the names of listeners. That of a route has the key "". Nothing
+// else in a status affects what is served.
+func Requirements(obj *api.Dynamic) map[string]Requirement {
+	required := map[string]Requirement{}
 	status := obj.Content["status"]
 	for _, entry := range slices.Concat(member[[]any](status, "listeners"), member[[]any](status, "parents")) {
 		for _, condition := range member[[]any](entry, "conditions") {
 			if member[string](condition, "type") == conditionRequired {
-				names = append(names, member[string](entry, "name"))
+				specific := member[string](condition, "reason") == reasonSpecific
+				required[member[string](entry, "name")] = Requirement{Required: true, Specific: specific}
 			}
 		}
 	}
-	return names
+	return required
 }
 
 // IdleListeners returns the entries of status.listeners for a Gateway or a ListenerSet whose listeners are not read. They have only
-// the requirements, which must outlast that time. protected has the listeners that a policy protects at present.
-func IdleListeners(obj *api.Dynamic, protected ...string) (out []gatewayv1.ListenerStatus) {
-	required := append(Requirements(obj), protected...)
+// the requirements, which must outlast that time.
+func IdleListeners(obj *api.Dynamic, required map[string]Requirement) (out []gatewayv1.ListenerStatus) {
 	if len(required) == 0 {
 		return nil
 	}
 	var old []gatewayv1.ListenerStatus
 	_ = routes.Decode(member[any](obj.Content["status"], "listeners"), &old) // what cannot be read is replaced
 	for _, name := range ListenerNames(obj) {
-		if slices.Contains(required, name) {
-			list := withNegative(nil, conditionRequired, Requirement{Required: true}.condition(""))
+		if r := required[name]; r.Required {
+			list := withNegative(nil, conditionRequired, r.condition(""))
 			out = append(out, gatewayv1.ListenerStatus{
 				Name:           gatewayv1.SectionName(name),
 				SupportedKinds: []gatewayv1.RouteGroupKind{},
@@ -72,8 +81,13 @@ func (m *Model) idleListeners(p *parent) []gatewayv1.ListenerStatus {
 	if len(p.listeners) > 0 {
 		return nil
 	}
-	protected := slices.DeleteFunc(ListenerNames(p.object), func(name string) bool { return m.protectionOf(p, name) == "" })
-	return IdleListeners(p.object, protected...)
+	required := Requirements(p.object)
+	for _, name := range ListenerNames(p.object) {
+		if policy, specific := m.protectionOf(p, name); policy != "" {
+			required[name] = Requirement{Required: true, Specific: specific || required[name].Specific}
+		}
+	}
+	return IdleListeners(p.object, required)
 }
 
 // member returns a field of a decoded JSON object, or the zero value.

@@ -232,7 +232,7 @@ func forwards(r *gateways.Route) bool {
 func (b *gatewayBuilder) placed(r *route, p place, candidates []candidate) []candidate {
 	guards := b.listeners[p.listener].guards
 	if r.Required {
-		guards = nest([]*guard{formerPolicy("the route")}, guards)
+		guards = nest([]*guard{formerPolicy("the route", nginx)}, guards)
 	}
 	out := make([]candidate, len(candidates))
 	var faults []routes.Fault

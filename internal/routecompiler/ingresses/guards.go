@@ -26,10 +26,11 @@ type guard struct {
 type closure struct{ fault, remedy string }
 
 // formerPolicy returns the guard of a listener or a route whose policy of another implementation has been deleted.
-func formerPolicy(name string) *guard {
+// prefix is that of its annotations.
+func formerPolicy(name, prefix string) *guard {
 	return &guard{unlessProtected: true, closure: closure{
 		fault:  "another implementation's policy has protected " + name + ", and nothing has replaced it",
-		remedy: "add a login or an allow list or, to admit everybody, the annotation " + nginx + "allowlist-source-range: 0.0.0.0/0,::/0",
+		remedy: "add a login or an allow list or, to admit everybody, the annotation " + prefix + "allowlist-source-range: 0.0.0.0/0,::/0",
 	}}
 }
 

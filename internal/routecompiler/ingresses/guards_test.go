@@ -340,3 +340,33 @@ func TestAnotherNamespaceRemovesNoProtectedRoute(t *testing.T) {
 		t.Errorf("the routes demand %q, want %q", got, want)
 	}
 }
+
+func TestAGatewaysAllowListReplacesOnlyItsOwnPolicy(t *testing.T) {
+	const (
+		listener = "port: 80, protocol: HTTP, " + fromAll
+		list     = "allowlist-source-range: 10.0.0.0/8"
+		limited  = "[10.0.0.0/8]-[]"
+	)
+	for _, tt := range []struct{ policy, target, want string }{
+		{"SecurityPolicy net/p", "kind: Gateway, name: edge", limited + " " + limited},
+		{"SecurityPolicy net/p", "kind: Gateway, name: edge, sectionName: own", "503 " + limited},
+		{"SecurityPolicy b/p", "kind: ListenerSet, name: set", limited + " 503"},
+	} {
+		c := newGatewayCluster(t)
+		gateway := func(annotations string) string {
+			return edge("{name: own, hostname: x, "+listener+"}", allSets, "annotations: {"+annotations+"}")
+		}
+		set := setOf("b", "hostname: z, "+listener)
+		c.apply(set...)
+		c.apply(gateway(list), plainApp, tt.policy+": oidc: {}, targetRef: {"+tt.target+"}")
+		c.settle()
+		c.drop(tt.policy)
+		c.expectProtections(tt.target, tt.want)
+		c.settings(`{ingress: "false"}`)
+		c.settle()
+		c.settings(withPool)
+		c.expectProtections(tt.target+", after the ingress was off", tt.want)
+		c.apply(gateway("own.listener.wherry.dev/"+list), set[0]+", annotations: {"+list+"}")
+		c.expectProtections(tt.target+", with lists of their own", limited+" "+limited)
+	}
+}

@@ -187,19 +187,22 @@ func (s *guardSet) ofClass(class *networkingv1.IngressClass) []*guard {
 
 // own returns the guards that a listener has by itself, by its ListenerSet and by its Gateway. It also sets l.Replaced.
 func (s *guardSet) own(l *gateways.Listener) []*guard {
-	list := slices.Concat(s.of(l.Object, l.Source, l.Name), s.of(l.Object, l.Source, allListeners))
-	if g := l.Gateway; g.Object != l.Object {
-		list = append(list, s.of(g.Object, g.Source, allListeners)...)
+	ofGateway := s.of(l.Gateway.Object, l.Gateway.Source, allListeners)
+	list := nest(slices.Concat(s.of(l.Object, l.Source, l.Name), s.of(l.Object, l.Source, allListeners)), ofGateway)
+	replaces := func(g *guard) bool {
+		// The allow list of an internal Gateway replaces no listener's login: the whole LAN would get in.
+		tooWide := l.Specific && slices.Contains(ofGateway, g) && !hasLogin(&g.route)
+		return hasProtection(&g.route) && !tooWide
 	}
 	v := l.Socket.Validation
 	demandsCertificates := l.Protocol == routing.ListenerHTTPS && v != nil && !v.Optional
-	l.Replaced = demandsCertificates || slices.ContainsFunc(list, func(g *guard) bool { return hasProtection(&g.route) })
+	l.Replaced = demandsCertificates || slices.ContainsFunc(list, replaces)
 	switch {
 	case l.Protection != "":
 		fault := "the " + l.Protection + " protects the listener " + l.Name + " and is not applied"
 		return append(list, &guard{closure: closure{fault, replacePolicy}})
 	case l.Required && !l.Replaced:
-		return append(list, formerPolicy("the listener "+l.Name))
+		return append(list, formerPolicy("the listener "+l.Name, l.Name+ofListener))
 	}
 	return list
 }

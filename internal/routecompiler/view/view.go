@@ -113,7 +113,7 @@ func sameRules(codec *api.Codec, before, after *api.Record) bool {
 	if err1 != nil || err2 != nil {
 		return false
 	}
-	if old, ok := a.(*api.Dynamic); ok && !slices.Equal(gateways.Requirements(old), gateways.Requirements(b.(*api.Dynamic))) {
+	if old, ok := a.(*api.Dynamic); ok && !maps.Equal(gateways.Requirements(old), gateways.Requirements(b.(*api.Dynamic))) {
 		return false
 	}
 	sameSpec := before.UID == after.UID && a.GetGeneration() == b.GetGeneration()

@@ -154,6 +154,8 @@ type Subject struct {
 	Object metav1.Object
 	// Section is the name of a listener. If it is empty, a policy for any section counts.
 	Section string
+	// OnlySection leaves out the policies for all sections.
+	OnlySection bool
 	// GatewayNamespace is the namespace of the Gateway that serves the subject.
 	GatewayNamespace string
 }
@@ -173,6 +175,8 @@ func (t target) selects(s Subject) bool {
 	case t.kind != "" && t.kind != s.Kind:
 		return false
 	case t.name != "" && t.name != s.Object.GetName():
+		return false
+	case s.OnlySection && t.section == "":
 		return false
 	case t.section != "" && s.Section != "" && t.section != s.Section:
 		return false
