@@ -86,6 +86,9 @@ func (m *Model) readRoutes() {
 		}
 	}
 	slices.SortStableFunc(m.Routes, func(a, b *Route) int { return byAge(a.Object, b.Object) })
+}
+
+func (m *Model) attachRoutes() {
 	if !m.env.Enabled {
 		return
 	}

@@ -244,22 +244,48 @@ func (m *Model) place(l *Listener) {
 	}
 }
 
-// reclaim removes a guest's listener that has a name of l's namespace. Age must not decide this conflict, since an old ListenerSet
+// reclaim removes a guest's listener if the owner of its name has chosen l. Age must not decide this conflict, since an old ListenerSet
 // can be edited to name any host.
 func (m *Model) reclaim(s *Socket, l *Listener) {
 	i := slices.IndexFunc(s.Listeners, func(other *Listener) bool {
 		return other.Guest && other.Hostname == l.Hostname && other.Object.Namespace != l.Object.Namespace
 	})
 	// The owner of a wildcard does not own the names that the other listener serves below it.
-	if i < 0 || strings.HasPrefix(l.Hostname, "*") || m.env.Owners[l.Hostname] != l.Object.Namespace {
+	if i < 0 || strings.HasPrefix(l.Hostname, "*") {
 		return
 	}
 	other := s.Listeners[i]
+	owner := m.env.Owners[l.Hostname]
+	if !m.prefers(owner, l, other) {
+		return
+	}
 	other.Yield(routes.Faultf(gatewayv1.ListenerReasonHostnameConflict, "listener %s: the host %s belongs to the namespace %s, so the "+
-		"listener serves nothing; use another host", other.Name, l.Hostname, l.Object.Namespace))
+		"listener serves nothing; use another host", other.Name, l.Hostname, owner))
 	other.Socket = nil
 	s.Listeners = slices.Delete(s.Listeners, i, i+1)
 	m.problems.report(other.Object, other.conflict, true)
+}
+
+// prefers reports whether a namespace has chosen the listener l of a ListenerSet over another: by owning it or, if it owns
+// neither, by its routes.
+func (m *Model) prefers(namespace string, l, other *Listener) bool {
+	switch namespace {
+	case l.Object.Namespace:
+		return true
+	case other.Object.Namespace, "":
+		return false
+	}
+	uses := func(l *Listener) bool {
+		namesSet := func(ref gatewayv1.ParentReference) bool {
+			key, _ := ParentKey(ref, namespace) // the key of another kind has no Resource
+			return key == api.Key{Resource: ListenerSets, Namespace: l.Object.Namespace, Name: l.Object.Name}
+		}
+		return slices.ContainsFunc(m.Routes, func(r *Route) bool {
+			return r.Object.Namespace == namespace && slices.ContainsFunc(r.Spec.Hostnames, l.Admits) &&
+				slices.ContainsFunc(r.Spec.Parents, namesSet)
+		})
+	}
+	return uses(l) && !uses(other)
 }
 
 // unreserved returns a guest's Unreserved. A listener of the Gateway reserves its host name if it selects namespaces.

@@ -142,6 +142,7 @@ func (r *Resolver) Resolve(objects Objects, env Environment) *Model {
 	m.references = references{objects: objects, env: env, specs: &r.grantSpecs, bundles: &r.bundles}
 	m.policies = policySet{objects: objects, specs: &r.policySpecs, references: &m.references, problems: &m.problems}
 	m.classes.read(objects, &m.problems)
+	m.readRoutes()
 	if m.classes.hasOwn() {
 		m.references.readGrants()
 		m.readProtections()
@@ -151,7 +152,7 @@ func (r *Resolver) Resolve(objects Objects, env Environment) *Model {
 	m.readIngressClasses()
 	m.readServices()
 	m.policies.read(len(m.Gateways) > 0)
-	m.readRoutes()
+	m.attachRoutes()
 	m.policies.link(m.Gateways, m.Routes)
 	m.Problems = m.problems.list
 	return m

@@ -162,3 +162,20 @@ func TestWildcardGetsNoForeignHostAtAnotherEntrance(t *testing.T) {
 		}
 	}
 }
+
+func TestOlderGuestDisplacesNoListenerThatTheOwnerUses(t *testing.T) {
+	const listener = "port: 80, protocol: HTTP, hostname: " + shopHost + ", " + fromAll
+	for _, tt := range []struct{ namespace, hostnames string }{{"net", shopHost}, {"net", ""}, {"infra", ""}} {
+		c := newGatewayCluster(t)
+		c.apply(edge("{name: l, port: 80, protocol: HTTP}", allSets))
+		c.apply(setOf("b", "port: 80, protocol: HTTP, hostname: b.test")...)
+		c.apply(setOf(tt.namespace, listener)[0])
+		c.apply("HTTPRoute a/app: parentRefs: [{kind: ListenerSet, namespace: " + tt.namespace + ", name: set}], " +
+			"hostnames: [" + tt.hostnames + "], rules: [{" + toWeb + "}]")
+		c.settle()
+		c.apply(setOf("b", listener)...)
+		if got := servers(c.settle().Config, shopHost); got != "80:a" {
+			t.Errorf("%+v: the host goes to %q, want 80:a", tt, got)
+		}
+	}
+}
