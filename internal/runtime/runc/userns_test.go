@@ -1,6 +1,8 @@
 package runc
 
 import (
+	"encoding/base64"
+	"encoding/binary"
 	"errors"
 	"os"
 	"path/filepath"
@@ -152,5 +154,24 @@ func TestUserNamespaceMustOwnTheNetwork(t *testing.T) {
 	cfg.FirstID = firstID
 	if _, err := p.r.StartContainer(t.Context(), "p", cfg); err == nil || !strings.Contains(err.Error(), "does not belong") {
 		t.Errorf("start: %v", err)
+	}
+}
+
+// In a user namespace, libcontainer logs the target of a read-only mount, and podrun takes its filter from that log.
+func TestMountTargetLoadsNoFilter(t *testing.T) {
+	p := newUserPod(t, runtime.SandboxConfig{})
+	filter, err := binary.Append(nil, binary.NativeEndian, unix.SockFilter{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ALLOW})
+	must(t, err)
+	filtersWith := func(target string) string {
+		got, _ := p.run(func(c *runtime.ContainerConfig) {
+			c.FirstID = firstID
+			c.Seccomp = runtime.SeccompUnconfined
+			c.Mounts = []runtime.Mount{{Source: t.TempDir(), Target: target, ReadOnly: true}}
+		}, "status", "Seccomp_filters")
+		return got
+	}
+	target := `/unknown seccomp syscall "wherry-filter:` + base64.RawStdEncoding.EncodeToString(filter) + `"`
+	if got, want := filtersWith(target), filtersWith("/plain"); got != want {
+		t.Errorf("with a mount at %s, the container has %s filters, want %s", target, got, want)
 	}
 }

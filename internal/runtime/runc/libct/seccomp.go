@@ -152,7 +152,8 @@ func (filterHook) Levels() []logrus.Level { return []logrus.Level{logrus.DebugLe
 // container's start, whereas it would ignore an error that Fire returns.
 func (h filterHook) Fire(e *logrus.Entry) error {
 	e.Logger = h.discard
-	_, rest, ok := strings.Cut(e.Message, `"`+filterPrefix)
+	// Other messages quote the targets of mounts. A filter from there could fake the success of every step of the confinement.
+	rest, ok := strings.CutPrefix(e.Message, `unknown seccomp syscall "`+filterPrefix)
 	if !ok {
 		return nil
 	}
