@@ -13,6 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/base/mounts"
 )
 
 // Link names that Kubernetes' tools expect in an atomically written volume.
@@ -331,12 +333,20 @@ func copyFile(from, to string) error {
 	return nil
 }
 
-// Mountpoint creates a mount point in a volume of Files, or in a SubPath of such a volume. source is what
+// Mountpoint creates a mount point in a volume of Files, or in a SubPath of such a volume. source, or its part sub, is what
 // will be mounted: a directory or file of the node; "" means a directory. The container runtime cannot
 // create it, because these volumes are mounted read-only. The mount point survives updates of the files.
-func (s *Store) Mountpoint(volume, path, source string) error {
+func (s *Store) Mountpoint(volume, path, source, sub string) error {
 	if !filepath.IsLocal(path) || strings.HasPrefix(path, "..") {
 		return fmt.Errorf(`nothing can be mounted at %q in this volume: the name begins with ".."`, path)
+	}
+	if source != "" && sub != "" {
+		f, err := openBelow(source, sub, false)
+		if err != nil {
+			return fmt.Errorf("%s: %w", messages.SubPath(sub), err)
+		}
+		defer f.Close()
+		source = mounts.PathOf(f)
 	}
 	dir := source == ""
 	if !dir {

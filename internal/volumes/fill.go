@@ -7,11 +7,9 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/base/mounts"
 )
 
@@ -43,8 +41,8 @@ type Fill struct {
 // that it has copied. It never replaces a file. After it has succeeded, the directory has all of a copy or nothing of it,
 // even if an earlier call was killed. Containers may change the volume meanwhile; Fill never leaves the volume.
 func (s *Store) Fill(ctx context.Context, f Fill) (int, error) {
-	if f.SubPath != "" && !filepath.IsLocal(f.SubPath) {
-		return 0, fmt.Errorf(`%s must be relative and must not contain ".."`, messages.SubPath(f.SubPath))
+	if err := checkSubPath(cmp.Or(f.SubPath, ".")); err != nil {
+		return 0, err
 	}
 	unlock, err := s.locks.lockFiles(ctx, f.Volume)
 	if err != nil {

@@ -15,26 +15,45 @@ import (
 	"github.com/wherry-project/wherry/internal/base/mounts"
 )
 
-// subPaths is the directory of a pod in which subPaths of its volumes are mounted.
+// subPaths is the directory of a pod in which subPaths of its volumes of Files are mounted.
 const subPaths = ".subpaths"
 
-// SubPath returns a path that shows sub of a volume, for the mount with the given name. The path
-// never leads out of the volume: SubPath bind-mounts the file that it found, so links that a
-// container creates later have no effect.
-//
-// A missing directory is created with the mode of the volume's root, except in a volume of Files.
-// There, the mount shows an empty directory of its own until the next call of SubPath.
-func (s *Store) SubPath(_ context.Context, podID, mount, volume, sub string, files bool) (string, error) {
+// PrepareSubPath checks sub of a volume that containers can write, and creates a missing directory with the mode of the volume's
+// root. The runtime mounts it, see runtime.Mount.SubPath.
+func (s *Store) PrepareSubPath(volume, sub string) error {
+	if err := checkSubPath(sub); err != nil {
+		return err
+	}
+	f, err := openBelow(volume, sub, true)
+	if err != nil {
+		return fmt.Errorf("%s: %w", messages.SubPath(sub), err)
+	}
+	return f.Close()
+}
+
+func checkSubPath(sub string) error {
+	switch {
+	case len(sub) >= unix.PathMax:
+		return fmt.Errorf("a subPath must have fewer than %d bytes", unix.PathMax)
+	case !filepath.IsLocal(sub):
+		return fmt.Errorf(`%s must be relative and must not contain ".."`, messages.SubPath(sub))
+	}
+	return nil
+}
+
+// SubPath returns a path that shows sub of a volume of Files, for the mount with the given name. If the volume lacks sub, the
+// path shows an empty directory of its own until the next call of SubPath.
+func (s *Store) SubPath(_ context.Context, podID, mount, volume, sub string) (string, error) {
 	if err := errors.Join(beneath.Check(podID), beneath.Check(mount)); err != nil {
 		return "", fmt.Errorf("mount of a subPath: %w", err)
 	}
-	if filepath.IsAbs(sub) || !filepath.IsLocal(sub) {
-		return "", fmt.Errorf(`%s must be relative and must not contain ".."`, messages.SubPath(sub))
+	if err := checkSubPath(sub); err != nil {
+		return "", err
 	}
 	target := beneath.Join(s.pod(podID), subPaths, mount)
 	err := clearAt(target)
 	if err == nil {
-		err = showAt(target, volume, sub, files)
+		err = showAt(target, volume, sub)
 	}
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", messages.SubPath(sub), err)
@@ -44,12 +63,12 @@ func (s *Store) SubPath(_ context.Context, podID, mount, volume, sub string, fil
 
 // showAt mounts sub of a volume at target. If a volume of Files does not contain sub, it shows an
 // empty directory.
-func showAt(target, volume, sub string, files bool) error {
-	if files && filepath.Clean(sub) != "." && !strings.HasPrefix(sub, "..") {
+func showAt(target, volume, sub string) error {
+	if filepath.Clean(sub) != "." && !strings.HasPrefix(sub, "..") {
 		sub = beneath.Path(dataLink, sub) // the volume's root also contains mount points
 	}
-	f, err := openBelow(volume, sub, !files)
-	if files && errors.Is(err, os.ErrNotExist) {
+	f, err := openBelow(volume, sub, false)
+	if errors.Is(err, os.ErrNotExist) {
 		return errors.Join(os.MkdirAll(target, 0o755), os.Chmod(target, 0o755))
 	} else if err != nil {
 		return err

@@ -37,48 +37,41 @@ func TestSubPath(t *testing.T) {
 	if err := unix.Mkfifo(filepath.Join(vol, "fifo"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	dir, err := s.SubPath(t.Context(), "pod-1", "c-0", vol, "x/y", false)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if mode(t, dir) != 0o777 || mode(t, filepath.Join(vol, "x")) != 0o777 {
-		t.Errorf("made with modes %v, %v; want the volume's", mode(t, dir), mode(t, filepath.Join(vol, "x")))
-	}
-	// The mount still shows the same directory after its path was replaced.
-	if err := os.Rename(filepath.Join(vol, "x"), filepath.Join(vol, "z")); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Symlink(outside, filepath.Join(vol, "x")); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(dir, "here"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(filepath.Join(vol, "z", "y", "here")); err != nil {
-		t.Errorf("it shows something else: %v", err)
-	}
-	for _, sub := range []string{"file", "in"} { // the same mount again, now a file
-		got, err := s.SubPath(t.Context(), "pod-1", "c-0", vol, sub, false)
-		if err != nil {
+	for _, sub := range []string{"x/y", "file", "in"} {
+		if err := s.PrepareSubPath(vol, sub); err != nil {
 			t.Fatal(err)
 		}
-		if b, err := os.ReadFile(got); err != nil || string(b) != "content" {
-			t.Errorf("%s contains %q, %v; want %q", sub, b, err, "content")
+	}
+	for _, dir := range []string{"x", "x/y"} {
+		if got := mode(t, filepath.Join(vol, dir)); got != 0o777 {
+			t.Errorf("%s has the mode %v, want the volume's", dir, got)
 		}
 	}
-	for _, sub := range []string{"out", "out/x", "up", "up/x", "..", "../x", "/etc", "x/y", "fifo", "file/x"} {
-		if got, err := s.SubPath(t.Context(), "pod-1", "c-1", vol, sub, false); err == nil {
-			t.Errorf("%s leads to %s", sub, got)
+	for _, sub := range []string{"out", "out/x", "up", "up/x", "..", "../x", "/etc", "fifo", "file/x", strings.Repeat("a/", 2048)} {
+		if err := s.PrepareSubPath(vol, sub); err == nil {
+			t.Errorf("%.20s is accepted", sub)
 		}
 	}
-	if points, err := mounts.Below(s.pod("pod-1")); err != nil || len(points) != 1 {
-		t.Errorf("mounts %v, %v; want one for the one mount", points, err)
+	if _, err := os.Lstat(filepath.Join(vol, "a")); err == nil {
+		t.Error("a path that is too long was created")
+	}
+	if points, err := mounts.Below(s.pod("pod-1")); err != nil || len(points) != 0 {
+		t.Errorf("the host has the mounts %v, %v; want none", points, err)
+	}
+	outer := apply(t, s, Volume{Name: "v", Files: files("key", "x")})["v"]
+	for sub, want := range map[string]os.FileMode{"x": os.ModeDir, "in": 0} {
+		if err := s.Mountpoint(outer, sub, vol, sub); err != nil {
+			t.Fatal(err)
+		}
+		if st, err := os.Lstat(filepath.Join(outer, sub)); err != nil || st.Mode().Type() != want {
+			t.Errorf("the mount point for %s is %v, %v; want the type %v", sub, st, err, want)
+		}
 	}
 	memory := apply(t, s, Volume{Name: "m", Empty: &Empty{Memory: true}})["m"]
-	if dir, err = s.SubPath(t.Context(), "pod-1", "c-2", memory, "x", false); err != nil {
+	if err := s.PrepareSubPath(memory, "x"); err != nil {
 		t.Fatal(err)
 	}
-	if st, err := os.Stat(dir); err != nil || st.Mode()&os.ModeSticky == 0 {
+	if st, err := os.Stat(filepath.Join(memory, "x")); err != nil || st.Mode()&os.ModeSticky == 0 {
 		t.Errorf("a directory in a tmpfs is not sticky: %v, %v", st, err)
 	}
 }
@@ -97,7 +90,7 @@ func TestSubPathOfAMissingKey(t *testing.T) {
 	})
 	sub := func(mount, vol, path string) string {
 		t.Helper()
-		got, err := s.SubPath(t.Context(), "pod-1", mount, vol, path, true)
+		got, err := s.SubPath(t.Context(), "pod-1", mount, vol, path)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -109,7 +102,7 @@ func TestSubPathOfAMissingKey(t *testing.T) {
 		if mode(t, first) != 0o755 || mode(t, second) != 0o755 {
 			t.Errorf("%s: modes %v, %v", key, mode(t, first), mode(t, second))
 		}
-		if err := s.Mountpoint(first, "point", ""); err != nil {
+		if err := s.Mountpoint(first, "point", "", ""); err != nil {
 			t.Fatal(err)
 		}
 		if entries, err := os.ReadDir(second); err != nil || len(entries) != 0 {
@@ -147,11 +140,11 @@ func TestSubPathOfADirectoryOutlivesUpdates(t *testing.T) {
 	}
 	vol := apply(t, s, Volume{Name: "v", Files: files("d/a", "1")})["v"]
 	for _, was := range []string{"1", "2", "3"} {
-		dir, err := s.SubPath(t.Context(), "pod-1", "c-0", vol, "d", true)
+		dir, err := s.SubPath(t.Context(), "pod-1", "c-0", vol, "d")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := s.Mountpoint(dir, "sub", inner); err != nil {
+		if err := s.Mountpoint(dir, "sub", inner, ""); err != nil {
 			t.Fatal(err)
 		}
 		read := mountOver(t, inner, filepath.Join(dir, "sub"))
@@ -241,7 +234,7 @@ func TestMountsInFilesOutliveUpdates(t *testing.T) {
 			s := open(t)
 			vol := apply(t, s, Volume{Name: "v", Files: files("a", "1", "d/b", "1", "d/e/f", "1")})["v"]
 			for range 2 { // after a restart, the mount point already exists
-				if err := s.Mountpoint(vol, tt.point, tt.source); err != nil {
+				if err := s.Mountpoint(vol, tt.point, tt.source, ""); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -271,7 +264,7 @@ func TestMountsInFilesOutliveUpdates(t *testing.T) {
 	vol := apply(t, s, Volume{Name: "v", Files: files("a", "1", "d/b", "1")})["v"]
 	for point, source := range map[string]string{"../x": inner, "..data/x": inner, "/x": inner, "a": inner, "d": file, "a/x": inner,
 		"none": filepath.Join(inner, "none")} {
-		if err := s.Mountpoint(vol, point, source); err == nil {
+		if err := s.Mountpoint(vol, point, source, ""); err == nil {
 			t.Errorf("a mount point at %s", point)
 		}
 	}
@@ -280,7 +273,7 @@ func TestMountsInFilesOutliveUpdates(t *testing.T) {
 	}
 	// A subPath is an empty directory before its key is added, and after the key is removed.
 	for _, source := range []string{inner, file, inner} {
-		if err := s.Mountpoint(vol, "d/key", source); err != nil {
+		if err := s.Mountpoint(vol, "d/key", source, ""); err != nil {
 			t.Fatal(err)
 		}
 		if got := mountOver(t, source, filepath.Join(vol, "d/key"))(filepath.Join(vol, "d/b")); got != "1" {

@@ -166,7 +166,7 @@ func (s *Store) Remove(ctx context.Context, podID string) error {
 	if err := beneath.Check(podID); err != nil {
 		return fmt.Errorf("pod id %w", err)
 	}
-	if err := s.removeOwn(podID); err != nil { // first, since subPaths keep persistent volumes busy
+	if err := s.removeOwn(podID); err != nil {
 		return fmt.Errorf("remove volumes: %w", err)
 	}
 	list, err := s.records.list()

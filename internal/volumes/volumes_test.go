@@ -370,7 +370,7 @@ func TestRemoveStopsAtMounts(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := s.SubPath(t.Context(), "pod-1", "c-0", host, ".", false); err != nil {
+	if _, err := s.SubPath(t.Context(), "pod-1", "c-0", host, "."); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.Remove(t.Context(), "pod-1"); err != nil {
@@ -410,7 +410,7 @@ func TestSameFilesAreNotTouched(t *testing.T) {
 	}
 	defer unix.Close(fd)
 	for _, point := range []string{"a", "new"} {
-		if err := s.Mountpoint(vol, point, source); err != nil {
+		if err := s.Mountpoint(vol, point, source, ""); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := unix.InotifyAddWatch(fd, filepath.Join(vol, point), unix.IN_MODIFY|unix.IN_ATTRIB|unix.IN_CLOSE_WRITE); err != nil {

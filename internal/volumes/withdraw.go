@@ -4,9 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-
-	"github.com/wherry-project/wherry/internal/base/beneath"
-	"github.com/wherry-project/wherry/internal/base/mounts"
 )
 
 // Users returns the PodIDs of the pods that have mounted a persistent volume, or have begun to. It does not wait for an operation
@@ -22,8 +19,5 @@ func (s *Store) Users(name string) ([]string, error) {
 // Withdraw unmounts a persistent volume from a pod that stays on the node. No container of the pod may run. The pod keeps its
 // other volumes, and the next Apply mounts the volume again.
 func (s *Store) Withdraw(ctx context.Context, name, podID string) error {
-	if err := mounts.Detach(beneath.Join(s.pod(podID), subPaths)); err != nil { // each container start mounts its subPaths anew
-		return err
-	}
 	return s.unpublish(ctx, name, podID)
 }

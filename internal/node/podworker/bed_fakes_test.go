@@ -280,11 +280,12 @@ func (f fakeVolumes) Apply(_ context.Context, cfg volumes.Config) (map[string]st
 	return out, nil
 }
 
-func (f fakeVolumes) SubPath(_ context.Context, podID, mount, volume, sub string, files bool) (string, error) {
+func (f fakeVolumes) SubPath(_ context.Context, podID, mount, volume, sub string) (string, error) {
 	return volume + "/" + sub, nil
 }
 
 func (f fakeVolumes) Fill(context.Context, volumes.Fill) (int, error) { return 0, nil }
 
-func (f fakeVolumes) Mountpoint(volume, path, source string) error { return nil }
-func (f fakeVolumes) Remove(context.Context, string) error         { return nil }
+func (f fakeVolumes) Mountpoint(volume, path, source, sub string) error { return nil }
+func (f fakeVolumes) PrepareSubPath(volume, sub string) error           { return nil }
+func (f fakeVolumes) Remove(context.Context, string) error              { return nil }

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
@@ -491,5 +492,26 @@ func TestTokenFile(t *testing.T) {
 		if !reflect.DeepEqual(v.Files, want) {
 			t.Errorf("%s: %+v, want %+v", name, v.Files, want)
 		}
+	}
+}
+
+func TestRuntimeMountsTheSubPathsOfWritableVolumes(t *testing.T) {
+	c := con("a", "run")
+	c.VolumeMounts = []corev1.VolumeMount{{Name: "scratch", MountPath: "/a", SubPath: "x"}, {Name: "api", MountPath: "/b", SubPath: "y"}}
+	pod := podOf(corev1.RestartPolicyAlways, c)
+	pod.Spec.Volumes = []corev1.Volume{
+		{Name: "scratch", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}},
+		{Name: "api", VolumeSource: corev1.VolumeSource{DownwardAPI: &corev1.DownwardAPIVolumeSource{}}},
+	}
+	w, _ := lone(t, pod)
+	w.volumes.store = fakeVolumes{}
+	w.volumes.setPaths(map[string]string{"scratch": "/scratch", "api": "/api"})
+	cfg, err := w.starter.configs.container(t.Context(), w.record, &c, &container{name: "a", image: &images.Image{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []runtime.Mount{{Source: "/scratch", SubPath: "x", Target: "/a"}, {Source: "/api/y", Target: "/b", ReadOnly: true}}
+	if diff := cmp.Diff(want, cfg.Mounts[len(cfg.Mounts)-2:]); diff != "" {
+		t.Errorf("mounts (-want +got):\n%s", diff)
 	}
 }

@@ -56,19 +56,23 @@ func (b configBuilder) mount(
 				return nil, err
 			}
 		}
-		if sub != "" {
-			source, err = b.volumes.store.SubPath(ctx, p.uid(), fmt.Sprintf("%s-%d", spec.Name, i),
-				source, sub, readOnly(p.pod, vm.Name))
-			if err != nil {
-				return nil, fmt.Errorf("failed to prepare subPath for volumeMount %q of container %q: %w",
-					vm.Name, spec.Name, err)
-			}
+		switch {
+		case sub == "":
+		case readOnly(p.pod, vm.Name):
+			source, err = b.volumes.store.SubPath(ctx, p.uid(), fmt.Sprintf("%s-%d", spec.Name, i), source, sub)
+			sub = ""
+		default:
+			err = b.volumes.store.PrepareSubPath(source, sub)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("failed to prepare subPath for volumeMount %q of container %q: %w", vm.Name, spec.Name, err)
 		}
 		if readOnly(p.pod, vm.Name) {
 			filled = append(filled, source)
 		}
 		m := runtime.Mount{
 			Source:            source,
+			SubPath:           sub,
 			Target:            absolute(vm.MountPath),
 			ReadOnly:          vm.ReadOnly || readOnly(p.pod, vm.Name) || claimReadOnly(p.pod, vm.Name),
 			RecursiveReadOnly: recursive(&vm),
@@ -103,8 +107,8 @@ func recursive(vm *corev1.VolumeMount) bool {
 
 // place is a mount target, with the image's symbolic links resolved.
 type place struct {
-	at, source string
-	filled     bool // with files from the API
+	at, source, sub string
+	filled          bool // with files from the API
 }
 
 // mountpoints creates the targets of mounts inside volumes with files from the API, because the
@@ -121,7 +125,7 @@ func (b configBuilder) mountpoints(filled []string, img images.Image, cfg *runti
 		if err != nil {
 			return fmt.Errorf("mount %s: %w", m.Target, err)
 		}
-		places = append(places, place{at: at, source: m.Source, filled: slices.Contains(filled, m.Source)})
+		places = append(places, place{at: at, source: m.Source, sub: m.SubPath, filled: slices.Contains(filled, m.Source)})
 	}
 	for _, inner := range places {
 		outer := enclosing(places, inner.at)
@@ -129,7 +133,7 @@ func (b configBuilder) mountpoints(filled []string, img images.Image, cfg *runti
 			continue
 		}
 		err := b.volumes.store.Mountpoint(outer.source, strings.TrimPrefix(inner.at, outer.at+"/"),
-			inner.source)
+			inner.source, inner.sub)
 		if err != nil {
 			return fmt.Errorf("mount %s below %s: %w", inner.at, outer.at, err)
 		}

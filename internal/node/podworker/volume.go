@@ -18,14 +18,14 @@ import (
 type Volumes interface {
 	// Apply creates or updates the volumes in cfg and returns their paths by name.
 	Apply(ctx context.Context, cfg volumes.Config) (map[string]string, error)
-	// SubPath returns a path that shows the relative path sub of a volume for one mount; it never
-	// leads out of the volume. Another call for the same mount replaces the previous path. In a
-	// volume with files from the API nothing is created: an empty directory takes the place of a
-	// missing path.
-	SubPath(ctx context.Context, podID, mount, volume, sub string, files bool) (string, error)
+	// PrepareSubPath checks the relative path sub of a volume that containers can write, and creates it if it is missing.
+	PrepareSubPath(volume, sub string) error
+	// SubPath returns a path that shows sub of a volume with files from the API, for one mount. Another call for the same mount
+	// replaces the previous path. An empty directory takes the place of a missing path.
+	SubPath(ctx context.Context, podID, mount, volume, sub string) (string, error)
 	// Mountpoint creates a mount point in such a volume for source, a file or directory of the
-	// node; "" means a directory. Updates of the files keep it.
-	Mountpoint(volume, path, source string) error
+	// node, or for its part sub; "" means a directory. Updates of the files keep it.
+	Mountpoint(volume, path, source, sub string) error
 	// Fill copies files into a volume if it is empty, and returns their number.
 	Fill(ctx context.Context, f volumes.Fill) (int, error)
 	// Remove removes a pod's volumes; it is no error if there are none.

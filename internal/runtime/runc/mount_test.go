@@ -1,6 +1,7 @@
 package runc
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -8,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/runtime"
@@ -176,5 +178,62 @@ func TestUserFilesThatAreDevices(t *testing.T) {
 	if _, err := p.r.StartContainer(t.Context(), "p", cfg); err == nil ||
 		!strings.Contains(err.Error(), "/etc/passwd is not a regular file") {
 		t.Errorf("a device as /etc/passwd: %v", err)
+	}
+}
+
+func TestSubPath(t *testing.T) {
+	for _, tt := range []struct {
+		name   string
+		newPod func(*testing.T, runtime.SandboxConfig) *pod
+		first  uint32
+	}{{"host users", newPod, 0}, {"user namespace", newUserPod, firstID}} {
+		t.Run(tt.name, func(t *testing.T) {
+			p, volume := tt.newPod(t, runtime.SandboxConfig{}), t.TempDir()
+			must(t, os.Mkdir(filepath.Join(volume, "dir"), 0o755))
+			must(t, unix.Mkfifo(filepath.Join(volume, "fifo"), 0o600))
+			for link, to := range map[string]string{"in": "dir/file", "out": t.TempDir(), "up": ".."} {
+				must(t, os.Symlink(to, filepath.Join(volume, link)))
+			}
+			part := func(sub string, readOnly bool) func(*runtime.ContainerConfig) {
+				return func(c *runtime.ContainerConfig) {
+					c.FirstID = tt.first
+					c.Mounts = []runtime.Mount{{Source: volume, SubPath: sub, Target: "/v", ReadOnly: readOnly}}
+				}
+			}
+			for _, step := range []struct {
+				change    func(*runtime.ContainerConfig)
+				run, want string
+			}{
+				{part("dir", false), "write /v/file text", ""},
+				{part("dir", true), "write /v/file x", "open /v/file: read-only file system"},
+				{part("in", false), "read /v", "text"},
+			} {
+				if got, _ := p.run(step.change, strings.Fields(step.run)...); got != step.want {
+					t.Errorf("%s: %q, want %q", step.run, got, step.want)
+				}
+			}
+			for _, sub := range []string{"out", "up", "fifo", "missing"} {
+				cfg := ctr(t, sub, "id")
+				part(sub, false)(&cfg)
+				if _, err := p.r.StartContainer(t.Context(), "p", cfg); !errors.Is(err, runtime.ErrInvalid) {
+					t.Errorf("subPath %s: %v, want a refusal", sub, err)
+				}
+			}
+
+			c := p.start(part("dir", false), "stubborn")
+			root, err := os.OpenRoot(volume)
+			must(t, err)
+			defer root.Close()
+			deep := strings.Repeat(strings.Repeat(" ", 255)+"/", 70) // the mount table has four bytes for a space
+			must(t, root.MkdirAll(deep, 0o755))
+			must(t, root.Rename("dir", deep+"dir"))
+			must(t, root.Symlink("/", "dir"))
+			if got := p.exec(c.ID, runtime.ExecConfig{Args: args("read", "/v/file")}); got != "text" {
+				t.Errorf("after the directory has moved: %q, want text", got)
+			}
+			if _, err := mountinfo.GetMounts(nil); err != nil {
+				t.Errorf("after the directory has moved, the host's mount table is unreadable: %v", err)
+			}
+		})
 	}
 }

@@ -58,6 +58,9 @@ func create(l *shim.Launch) (_ *shim.Launched, err error) {
 	if err := mountImages(l.Dir, cfg.Mounts, users); err != nil {
 		return nil, err
 	}
+	if err := mountSubPaths(l.Dir, cfg.Mounts); err != nil {
+		return nil, err
+	}
 	spec, err := newSpec(l, cfg, rootfs, users)
 	if err != nil {
 		return nil, err

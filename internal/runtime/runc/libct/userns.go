@@ -90,6 +90,11 @@ func (u userNS) bind(source, target string, recursive uint, attributes uint64) e
 	} else if err != nil {
 		return &os.PathError{Op: "mount_setattr", Path: source, Err: err}
 	}
+	return attach(tree, target)
+}
+
+// attach mounts a detached tree at target, which it creates if necessary.
+func attach(tree int, target string) (err error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(tree, &st); err != nil {
 		return err
