@@ -35,7 +35,10 @@ type Files struct {
 	pages   int
 }
 
-// Size returns the total size of the added files, in bytes.
+// entrySize is about the memory that the kernel needs for a file or directory, in bytes.
+const entrySize = 1 << 10
+
+// Size returns the total size of the added files, in bytes, with entrySize for each element of their paths.
 func (f *Files) Size() int { return f.size }
 
 // MemorySize returns the bytes of memory that the files take: whole pages if Memory is set, and otherwise 0.
@@ -58,7 +61,7 @@ func (f *Files) Add(path string, data []byte, mode uint32) {
 		f.files = map[string]file{}
 	}
 	f.files[path] = file{data: unique.Make(string(data)), mode: os.FileMode(mode) & os.ModePerm}
-	f.size += len(data)
+	f.size += len(data) + entrySize*(strings.Count(path, "/")+1)
 	f.pages += (len(data) + os.Getpagesize() - 1) / os.Getpagesize()
 }
 

@@ -426,3 +426,12 @@ func TestSameFilesAreNotTouched(t *testing.T) {
 		t.Errorf("no event of a change: %v", err)
 	}
 }
+
+func TestEmptyFilesHaveASize(t *testing.T) {
+	var f Files
+	f.Add("empty", nil, 0o600)
+	f.Add("a/b/empty", nil, 0o600)
+	if got := f.Size(); got != 4<<10 {
+		t.Errorf("two files and two directories count as %d bytes, want 4 KiB", got)
+	}
+}
