@@ -10,7 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/mounts"
+	"github.com/wherry-project/wherry/internal/filetree"
 )
 
 // A copy is written to stagingDir/partialDir in the directory that it fills. Once it is on disk, a rename to completeDir
@@ -162,12 +164,7 @@ func endCopy(dir *os.File) error {
 	if err := moveIntoPlace(dir); err != nil {
 		return err
 	}
-	root, err := os.OpenRoot(mounts.PathOf(dir))
-	if err != nil {
-		return err
-	}
-	defer root.Close()
-	if err := root.RemoveAll(stagingDir); err != nil {
+	if err := filetree.Remove(beneath.Join(mounts.PathOf(dir), stagingDir)); err != nil {
 		return err
 	}
 	return dir.Sync()

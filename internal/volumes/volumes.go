@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/mounts"
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/filetree"
 )
 
 // Config is the complete configuration of one pod's volumes.
@@ -197,7 +198,7 @@ func (s *Store) removeOwn(podID string) error {
 	if err := mounts.Detach(dir); err != nil {
 		return err
 	}
-	return os.RemoveAll(dir)
+	return filetree.Remove(dir)
 }
 
 // List returns the ids of the pods with volumes here, sorted. They include each leftoverID.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/filetree"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
@@ -63,7 +64,7 @@ func removeEndedLayers(list []runtime.Sandbox) (failed error) {
 	for _, sb := range list {
 		for _, c := range sb.Containers {
 			if c.State == runtime.Exited && !c.UpperRetained {
-				failed = errors.Join(failed, os.RemoveAll(c.Upper))
+				failed = errors.Join(failed, filetree.Remove(c.Upper))
 			}
 		}
 	}

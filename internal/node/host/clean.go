@@ -17,6 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/faults"
+	"github.com/wherry-project/wherry/internal/filetree"
 	"github.com/wherry-project/wherry/internal/network/announce"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
@@ -122,7 +123,7 @@ func cleanData(c nodeconfig.Config, own *local.Driver, also Extras, out io.Write
 // removeFiles removes files and directories of the data directory, and what an interrupted write has left of them.
 func removeFiles(dir string, names []string) error {
 	for _, name := range names {
-		if err := errors.Join(os.RemoveAll(beneath.Join(dir, "."+name+".new")), os.RemoveAll(beneath.Join(dir, name))); err != nil {
+		if err := errors.Join(os.RemoveAll(beneath.Join(dir, "."+name+".new")), filetree.Remove(beneath.Join(dir, name))); err != nil {
 			return fmt.Errorf("remove the node's data: %w", err)
 		}
 	}

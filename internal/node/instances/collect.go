@@ -9,6 +9,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/filetree"
 )
 
 // retryAfter is the delay after a failed collection.
@@ -42,7 +43,7 @@ func (s *Store) collect() (failed error) {
 		ended := known && (!owners[k.Owner] || moved)
 		garbage, err := s.disown(k, ended)
 		for _, dir := range garbage {
-			err = errors.Join(err, os.RemoveAll(dir))
+			err = errors.Join(err, filetree.Remove(dir))
 		}
 		if ended && err == nil {
 			err = s.forget(k)
@@ -90,7 +91,7 @@ func (s *Store) forget(k key) error {
 		return nil
 	}
 	for _, dir := range s.dirsOf(k) {
-		if err := os.RemoveAll(dir); err != nil {
+		if err := filetree.Remove(dir); err != nil {
 			return err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/writable"
+	"github.com/wherry-project/wherry/internal/filetree"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
@@ -94,5 +95,5 @@ func (s *sandbox) removeContainerDir(id string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.EINVAL) {
 		return fmt.Errorf("unmount %s: %w", dir, err)
 	}
-	return errors.Join(os.RemoveAll(dir), os.RemoveAll(shim.ContainerDir(s.dir, id)))
+	return errors.Join(os.RemoveAll(dir), filetree.Remove(shim.ContainerDir(s.dir, id)))
 }

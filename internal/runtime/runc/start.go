@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/mounts"
+	"github.com/wherry-project/wherry/internal/filetree"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -358,7 +359,7 @@ func (s *sandbox) removeRest(clean bool) error {
 	if err := os.RemoveAll(s.runDir); err != nil {
 		return err
 	}
-	return os.RemoveAll(s.dir)
+	return filetree.Remove(s.dir)
 }
 
 // killShim kills the shim, even if it has not recorded its process ID.
