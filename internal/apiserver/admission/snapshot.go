@@ -106,7 +106,7 @@ func snapshotUsage(snapshot api.Object) corev1.ResourceList {
 		return corev1.ResourceList{}
 	}
 	used := corev1.ResourceList{corev1.ResourceRequestsStorage: charge.Size}
-	for _, class := range chargedClasses(charge.Class) {
+	for _, class := range claims.ChargedClasses(charge.Class) {
 		used[corev1.ResourceName(class+classInfix)+corev1.ResourceRequestsStorage] = charge.Size
 	}
 	return used

@@ -138,23 +138,11 @@ func claimUsage(c *corev1.PersistentVolumeClaim) corev1.ResourceList {
 	if class == "" && c.Spec.StorageClassName != nil {
 		class = *c.Spec.StorageClassName
 	}
-	for _, class := range chargedClasses(class) {
+	for _, class := range claims.ChargedClasses(class) {
 		used[corev1.ResourceName(class+classInfix)+corev1.ResourcePersistentVolumeClaims] = number(1)
 		used[corev1.ResourceName(class+classInfix)+corev1.ResourceRequestsStorage] = size
 	}
 	return used
-}
-
-// chargedClasses returns the classes whose quotas count the storage of a class. The alias of the class local must not lead around
-// that class's quota. It counts even while a StorageClass has its name, since an object's usage must not change without a write.
-func chargedClasses(class string) []string {
-	switch class {
-	case "":
-		return nil
-	case claims.LocalPathClass:
-		return []string{class, claims.LocalClass}
-	}
-	return []string{class}
 }
 
 // unspecified lists the cpu and memory requests and limits that a quota requires but a new pod's

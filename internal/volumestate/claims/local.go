@@ -34,6 +34,18 @@ const (
 	LocalPathClass = "local-path"
 )
 
+// ChargedClasses returns the classes whose quotas count the storage of a class. The alias of the class local must not lead around
+// that class's quota. It counts even while a StorageClass has its name, since an object's usage must not change without a write.
+func ChargedClasses(class string) []string {
+	switch class {
+	case "":
+		return nil
+	case LocalPathClass:
+		return []string{class, LocalClass}
+	}
+	return []string{class}
+}
+
 // FindClass returns the StorageClass that serves a class name, or nil. get returns a stored class, or nil
 // if it does not exist.
 func FindClass(name string, get func(name string) (*storagev1.StorageClass, error)) (*storagev1.StorageClass, error) {

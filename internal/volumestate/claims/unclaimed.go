@@ -133,12 +133,15 @@ func ProtectedHint(n *corev1.Node, room, need int64) string {
 // or a node could hold up the claims of other nodes.
 func QuotaExcess(quotas iter.Seq[*corev1.ResourceQuota], c *corev1.PersistentVolumeClaim, n *corev1.Node) (excess int64, quota string) {
 	const storage = corev1.ResourceRequestsStorage
-	ofClass := corev1.ResourceName(ClassOf(c)+".storageclass.storage.k8s.io/") + storage
+	names := []corev1.ResourceName{storage}
+	for _, class := range ChargedClasses(ClassOf(c)) {
+		names = append(names, corev1.ResourceName(class+".storageclass.storage.k8s.io/")+storage)
+	}
 	for q := range quotas {
 		if q.Namespace != c.Namespace || len(q.Spec.Scopes) > 0 || q.Spec.ScopeSelector != nil {
 			continue
 		}
-		for _, name := range []corev1.ResourceName{storage, ofClass} {
+		for _, name := range names {
 			hard, limited := q.Spec.Hard[name]
 			if !limited {
 				continue

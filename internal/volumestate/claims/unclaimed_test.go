@@ -3,12 +3,14 @@ package claims
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
@@ -67,5 +69,19 @@ func TestUnclaimedIsLimited(t *testing.T) {
 	largest := all[len(all)-1]
 	if k := UnclaimedOn(n); k.HeldBy(largest.Volume) != largest.Held || k.Held[largest.Namespace] != largest.Held {
 		t.Errorf("the summary of %d bytes lacks the largest data", len(n.Annotations[UnclaimedAnnotation]))
+	}
+}
+
+func TestQuotaOfLocalCountsTheTrashForItsAlias(t *testing.T) {
+	meta := metav1.ObjectMeta{Namespace: "shop", Name: "a"}
+	quota := &corev1.ResourceQuota{ObjectMeta: meta}
+	quota.Spec.Hard = corev1.ResourceList{"local.storageclass.storage.k8s.io/requests.storage": resource.MustParse("100")}
+	node := &corev1.Node{}
+	node.Annotations = map[string]string{UnclaimedAnnotation: `{"held":{"shop":130}}`}
+	for class, want := range map[string]int64{LocalClass: 30, LocalPathClass: 30, "other": 0} {
+		claim := &corev1.PersistentVolumeClaim{ObjectMeta: meta, Spec: corev1.PersistentVolumeClaimSpec{StorageClassName: &class}}
+		if got, _ := QuotaExcess(slices.Values([]*corev1.ResourceQuota{quota}), claim, node); got != want {
+			t.Errorf("class %s: the excess is %d, want %d", class, got, want)
+		}
 	}
 }
