@@ -468,35 +468,3 @@ func TestClassRetainsItsProtectionWhileTheIngressIsOff(t *testing.T) {
 		}
 	})
 }
-
-func TestIngressdLeavesATaintedNode(t *testing.T) {
-	inFakeTime(t, func(t *testing.T, c *cluster) {
-		c.ingress("web", "wherry")
-		change(c, "daemonsets.apps", routing.Namespace, routing.Name, func(s *appsv1.DaemonSet) {
-			s.Spec.Template.Spec.Tolerations = []corev1.Toleration{{Key: "tolerated", Operator: corev1.TolerationOpExists}}
-		})
-		for i, tt := range []struct {
-			key    string
-			effect corev1.TaintEffect
-			stays  bool
-		}{
-			{"untrusted", corev1.TaintEffectNoSchedule, false},
-			{"tolerated", corev1.TaintEffectNoSchedule, true},
-			{"slow", corev1.TaintEffectPreferNoSchedule, true},
-			{"node.kubernetes.io/condition", corev1.TaintEffectNoSchedule, true},
-			{"wherry.dev/condition", corev1.TaintEffectNoSchedule, true},
-		} {
-			name := fmt.Sprint("n", i)
-			runs := func() bool {
-				return slices.ContainsFunc(list[*corev1.Pod](c, "pods", routing.Namespace), func(p *corev1.Pod) bool {
-					return p.Spec.NodeName == name && p.DeletionTimestamp == nil
-				})
-			}
-			c.nodeWith(name, fmt.Sprint("192.0.2.1", i), "v1")
-			is(t, "ingressd runs before the taint "+tt.key, runs(), true)
-			change(c, "nodes", "", name, func(n *corev1.Node) { n.Spec.Taints = []corev1.Taint{{Key: tt.key, Effect: tt.effect}} })
-			pass(time.Second)
-			is(t, "ingressd runs with the taint "+tt.key, runs(), tt.stays)
-		}
-	})
-}

@@ -12,7 +12,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
-	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/testkit/lyingnode"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
@@ -30,9 +29,6 @@ func TestLyingNode(t *testing.T) {
 		c.disk("disk")
 		c.diskUser("disk-user", "n1", "disk")
 		c.ingress("web", "wherry")
-		change(c, "daemonsets.apps", routing.Namespace, routing.Name, func(s *appsv1.DaemonSet) {
-			s.Spec.Template.Spec.Tolerations = []corev1.Toleration{{Key: "untrusted", Operator: corev1.TolerationOpExists}}
-		})
 		liar := c.register("liar")
 		pass(time.Second) // so that it gets a pod of ingressd
 		change(c, "nodes", "", "liar", func(n *corev1.Node) {

@@ -33,7 +33,7 @@ var Identity = reconcile.NewIdentity("wherry-ingress").
 	Allow("update delete", "", "configmaps", ingresses.OwnersKey.Name).
 	Allow("update", "", "configmaps", counterKey.Name).
 	Allow("update", "", "namespaces", routing.Namespace).
-	Allow("update delete", "", "pods").
+	Allow("update", "", "pods").
 	Allow("create", "apps", "daemonsets").
 	Allow("update delete", "apps", "daemonsets", routing.Name).
 	Allow("create", rbacv1.GroupName, "roles rolebindings clusterroles clusterrolebindings").
@@ -168,7 +168,7 @@ func (c *controller) workload(
 	needsService := slices.ContainsFunc(result.Entrances, func(e ingresses.Entrance) bool { return e.IsService() && len(e.Ingresses) > 0 })
 	noIngress := since(&c.noIngress, !needsService)
 	// A new Gateway of the same name can only get the address after the old Service is gone.
-	failed := reconcile.DeleteAll(ctx, c.write, slices.Concat(obsoleteServices(s, result.Gateways), podsOnTaintedNodes(s)))
+	failed := reconcile.DeleteAll(ctx, c.write, obsoleteServices(s, result.Gateways))
 	if err := c.savePins(ctx, s); err != nil { // no Service is removed before its pins are saved
 		return nil, errors.Join(failed, err)
 	}

@@ -76,12 +76,9 @@ func concerns(e store.Event, s *store.Snapshot) bool {
 	case "namespaces": // this namespace always exists, so every new leader reconciles once
 		return key.Name == metav1.NamespaceDefault && e.Old == nil
 	case "nodes":
-		if _, running := s.Get(daemonSetKey); !running {
-			return false
-		}
-		was := decode[corev1.Node](s, e.Old)
-		is := decode[corev1.Node](s, e.New)
-		return was.Status.NodeInfo.KubeletVersion != is.Status.NodeInfo.KubeletVersion || !slices.Equal(userTaints(was), userTaints(is))
+		_, running := s.Get(daemonSetKey)
+		return running && decode[corev1.Node](s, e.Old).Status.NodeInfo.KubeletVersion !=
+			decode[corev1.Node](s, e.New).Status.NodeInfo.KubeletVersion
 	case definitions:
 		return strings.HasSuffix(key.Name, "."+gatewayv1.GroupName)
 	case view.Policies:

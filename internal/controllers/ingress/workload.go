@@ -7,9 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"hash/fnv"
-	"slices"
 	"strconv"
-	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -21,7 +19,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 	"github.com/wherry-project/wherry/internal/routing"
@@ -210,33 +207,4 @@ func (c *controller) outdatePods(ctx context.Context, s *store.Snapshot, set *ap
 		}
 	}
 	return nil
-}
-
-// podsOnTaintedNodes returns ingressd's pods on nodes that were tainted later. A DaemonSet leaves such pods alone, so their nodes
-// would continue to get all private keys.
-func podsOnTaintedNodes(s *store.Snapshot) (pods []*api.Record) {
-	set, exists := s.Lookup(daemonSetKey).(*appsv1.DaemonSet)
-	if !exists {
-		return nil
-	}
-	untolerated := func(t corev1.Taint) bool { return !placement.Tolerated(set.Spec.Template.Spec.Tolerations, &t) }
-	for r := range s.OwnedBy(set.Namespace, string(set.UID), "pods") {
-		node, bound := s.Lookup(api.Key{Resource: "nodes", Name: r.Index.Fields.Get("spec.nodeName")}).(*corev1.Node)
-		if bound && slices.ContainsFunc(userTaints(node), untolerated) {
-			pods = append(pods, r)
-		}
-	}
-	return pods
-}
-
-// userTaints returns a node's NoSchedule taints without their times, except the taints that the cluster sets for conditions.
-func userTaints(n *corev1.Node) (taints []corev1.Taint) {
-	for _, t := range n.Spec.Taints {
-		byCluster := strings.HasPrefix(t.Key, "node.kubernetes.io/") || strings.HasPrefix(t.Key, "wherry.dev/")
-		if t.Effect == corev1.TaintEffectNoSchedule && !byCluster {
-			t.TimeAdded = nil
-			taints = append(taints, t)
-		}
-	}
-	return taints
 }
