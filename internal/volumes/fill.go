@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/filetree"
 	"github.com/wherry-project/wherry/internal/base/mounts"
-	"github.com/wherry-project/wherry/internal/filetree"
 )
 
 // A copy is written to stagingDir/partialDir in the directory that it fills. Once it is on disk, a rename to completeDir

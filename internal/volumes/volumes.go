@@ -18,9 +18,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/filetree"
 	"github.com/wherry-project/wherry/internal/base/mounts"
 	"github.com/wherry-project/wherry/internal/base/wake"
-	"github.com/wherry-project/wherry/internal/filetree"
 )
 
 // Config is the complete configuration of one pod's volumes.

@@ -17,7 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/faults"
-	"github.com/wherry-project/wherry/internal/filetree"
+	"github.com/wherry-project/wherry/internal/base/filetree"
 	"github.com/wherry-project/wherry/internal/network/announce"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"

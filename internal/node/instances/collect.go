@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/filetree"
 	"github.com/wherry-project/wherry/internal/base/wake"
-	"github.com/wherry-project/wherry/internal/filetree"
 )
 
 // retryAfter is the delay after a failed collection.

@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/filetree"
 	"github.com/wherry-project/wherry/internal/base/writable"
-	"github.com/wherry-project/wherry/internal/filetree"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 

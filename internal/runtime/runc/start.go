@@ -17,8 +17,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/filetree"
 	"github.com/wherry-project/wherry/internal/base/mounts"
-	"github.com/wherry-project/wherry/internal/filetree"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )

@@ -83,14 +83,12 @@ func Wherry() Rules {
 			"cluster":     {Control, "raftstore apiserver reconcile store backup pki routing nodeapi settings volumestate api base"},
 			"health":      {Control, "cluster store routecompiler routing nodeapi image settings report volumestate api base"},
 
-			"node":    {Node, "runtime volumes network dns netns filetree backup pki routing nodeapi image settings volumestate api base"},
-			"runtime": {Node, "filetree base"},
-			"volumes": {Node, "filetree base"},
+			"node":    {Node, "runtime volumes network dns netns backup pki routing nodeapi image settings volumestate api base"},
+			"runtime": {Node, "base"},
+			"volumes": {Node, "base"},
 			"network": {Node, "netns base"},
 			"dns":     {Node, "base"},
 			"netns":   {Node, "base"},
-
-			"filetree": {Node, ""},
 
 			"ingress": {Workload, "routing base"},
 
@@ -104,7 +102,7 @@ func Wherry() Rules {
 		Layers: []string{
 			`base/atomicfile base/beneath base/bytestream base/cache base/certparse base/connlimit base/crontab base/keyed
 			base/filecopy base/filter base/guard base/imagetag base/messages base/mounts base/prototime base/quantities base/safeyaml
-			base/drbdversion base/wallclock base/wake base/writable filetree routing
+			base/drbdversion base/filetree base/wallclock base/wake base/writable routing
 			routecompiler/gateways/protections api/jobs api/projects routecompiler/memo volumestate/replicas routecompiler/patterns
 			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names cli/compose/project`,
 			`base/fstab`,
