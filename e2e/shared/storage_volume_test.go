@@ -2,6 +2,7 @@ package shared
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -82,4 +83,32 @@ func TestVolumes(t *testing.T) {
 		"test -d "+dirOf("bare")+" && cat "+dirOf("mounts")+"/volumes/*/scratch/all "+later+"/volumes/*/scratch/file")
 	harness.Wherry(t, "-n", ns, "delete", "pod", "later", "--grace-period=1")
 	harness.Says(t, "gone", "-n", ns, "exec", "agent", "--", "sh", "-c", "test -e "+later+" || echo gone")
+}
+
+// TestBidirectionalMounts uses a directory on the file system of noded's data, as on a machine with one file system.
+func TestBidirectionalMounts(t *testing.T) {
+	t.Parallel()
+	ns := harness.Namespace(t)
+	start := func(pod, mounts string) {
+		harness.Apply(t, ns, harness.PodYAML(pod, "n1", harness.BusyboxImage, `command: [sleep, "100000"]`,
+			"securityContext: {privileged: true}", "volumeMounts: ["+mounts+"]",
+			"spec.volumes: [{name: v, hostPath: {path: /var/lib/wherry/"+ns+", type: DirectoryOrCreate}}]"))
+	}
+	run := func(pod, script string) string {
+		return harness.Wherry(t, "-n", ns, "exec", pod, "--", "sh", "-ec", script)
+	}
+	start("reader", "{name: v, mountPath: /v, mountPropagation: HostToContainer}")
+	start("mounter", "{name: v, mountPath: /v, mountPropagation: Bidirectional}, "+
+		"{name: v, mountPath: /part, subPath: part, mountPropagation: Bidirectional}")
+	harness.AwaitReady(t, ns, "reader", "mounter")
+
+	run("mounter", "for d in /v/a /part/b; do mkdir $d; mount -t tmpfs -o size=64k none $d; touch $d/file; done")
+	const count = "find /v -name file | wc -l"
+	if got := strings.TrimSpace(run("reader", count)); got != "2" {
+		t.Errorf("another pod sees %s of the 2 mounts", got)
+	}
+	run("mounter", "umount /v/a /part/b")
+	if got := strings.TrimSpace(run("reader", count)); got != "0" {
+		t.Errorf("another pod still sees %s mounts", got)
+	}
 }

@@ -219,19 +219,41 @@ func sharesMounts(mounts []runtime.Mount) bool {
 // root file system.
 func isolate(rootfs string, mounts []runtime.Mount) error {
 	if sharesMounts(mounts) {
-		// A bind mount of the directory on itself would also appear on the host, so make the
-		// existing mount that contains it private.
-		top, err := mountOf(rootfs)
-		if err != nil {
-			return err
-		}
-		if err := unix.Mount("", top, "", unix.MS_PRIVATE, ""); err != nil {
-			return fmt.Errorf("set the propagation of mount %s to private: %w", top, err)
-		}
-		return nil
+		return isolateOnlyRoot(rootfs, mounts)
 	}
 	if err := unix.Mount("", "/", "", unix.MS_SLAVE|unix.MS_REC, ""); err != nil {
 		return fmt.Errorf("set the propagation of mounts to slave: %w", err)
+	}
+	return nil
+}
+
+// isolateOnlyRoot makes the mount that contains rootfs private; a bind mount of rootfs on itself would also appear on the host.
+// Volumes with propagation may be on that mount too. It clones them first, and makes the clones the sources in mounts.
+func isolateOnlyRoot(rootfs string, mounts []runtime.Mount) error {
+	top, err := mountOf(rootfs)
+	if err != nil {
+		return err
+	}
+	clones := map[int]int{} // descriptors, by the index in mounts
+	for i, m := range mounts {
+		if m.Propagation == runtime.PropagationPrivate {
+			continue
+		}
+		tree, err := unix.OpenTree(unix.AT_FDCWD, m.Source, unix.AT_RECURSIVE|unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+		if err != nil {
+			return startError(fmt.Errorf("mount %s: %w", m.Target, &os.PathError{Op: "open_tree", Path: m.Source, Err: err}))
+		}
+		defer unix.Close(tree)
+		clones[i] = tree
+	}
+	if err := unix.Mount("", top, "", unix.MS_PRIVATE, ""); err != nil {
+		return fmt.Errorf("set the propagation of mount %s to private: %w", top, err)
+	}
+	for i, tree := range clones {
+		mounts[i].Source = beneath.Join(filepath.Dir(rootfs), fmt.Sprint("propagated-", i))
+		if err := attach(tree, mounts[i].Source); err != nil {
+			return fmt.Errorf("mount %s: %w", mounts[i].Target, err)
+		}
 	}
 	return nil
 }
