@@ -3,6 +3,8 @@ package health
 import (
 	"context"
 	"errors"
+	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -15,6 +17,8 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/gen/internalv1"
+	"github.com/wherry-project/wherry/internal/api/autoupdate"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/health/imageupdates"
 	"github.com/wherry-project/wherry/internal/settings"
@@ -86,4 +90,45 @@ func TestImageChecksFollowTheUsersRights(t *testing.T) {
 			c.t.Errorf("the status of a tenant has the images of %q, want only its own", got)
 		}
 	})
+}
+
+// putChecked stores a Deployment that asks for automatic updates, and the result of its check.
+func (c *cluster) putChecked(name string, spec corev1.PodSpec) *appsv1.Deployment {
+	d := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Namespace: "blog", Name: name}}
+	d.Annotations = map[string]string{autoupdate.Follow: autoupdate.Digest}
+	d.Spec.Template.Spec = spec
+	c.put("deployments.apps", d)
+	c.Images = &imageupdates.Checker{Store: c.Store, Nodes: noNodes{}}
+	if err := c.CheckImages(&wherryv1.CheckImagesRequest{}, &checkStream{t: c.t}); err != nil {
+		c.t.Fatal(err)
+	}
+	return d
+}
+
+func TestPinsAreNotMultipliedByContainers(t *testing.T) {
+	var many strings.Builder
+	for i := range 2000 {
+		fmt.Fprintf(&many, "%d=id,", i)
+	}
+	for _, tt := range []struct{ name, pins string }{
+		{"a long digest", "app:1=id@" + strings.Repeat("0", 250_000)},
+		{"many pins", many.String()},
+	} {
+		inCluster(t, func(c *cluster) {
+			containers := []corev1.Container{{Name: "main", Image: "app:1"}}
+			d := c.putChecked("web", corev1.PodSpec{Containers: containers})
+			revision := &appsv1.ReplicaSet{ObjectMeta: metav1.ObjectMeta{Namespace: d.Namespace, Name: "old"}}
+			revision.OwnerReferences = []metav1.OwnerReference{{UID: d.UID}}
+			revision.Spec.Template.Annotations = map[string]string{projects.ImagesAnnotation: tt.pins}
+			revision.Spec.Template.Spec.Containers = slices.Repeat(containers, 800)
+			c.put("replicasets.apps", revision)
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			updates := c.status().GetImageUpdates()
+			runtime.ReadMemStats(&after)
+			if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib > 100 || len(updates) != 1 {
+				c.t.Errorf("%s: a status with %d images takes %d MiB of allocations, want one and at most 100", tt.name, len(updates), mib)
+			}
+		})
+	}
 }

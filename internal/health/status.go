@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -15,8 +17,12 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// maxProblems limits the problems in a response, and also the notes, the certificates and the paths.
-const maxProblems = 500
+const (
+	// maxProblems limits the problems in a response, and also the notes, the certificates and the paths.
+	maxProblems = 500
+	// maxListBytes limits each list that tenants fill, besides the problems. Clients refuse a response of more than 4 MiB.
+	maxListBytes = 512 << 10
+)
 
 // GetStatus implements wherryv1.StatusServer.
 func (s *Server) GetStatus(
@@ -44,24 +50,25 @@ func (s *Server) GetStatus(
 		Nodes:        v.count("nodes"),
 		Pods:         v.count("pods"),
 		Claims:       v.count(claimsResource),
-		Certificates: v.certificates(),
+		Certificates: truncated(v.certificates()),
 		Namespaces:   namespaces,
 		Projects:     v.projects(),
 	}
 	resp.ComposeContainers = found.ComposeContainers(func(key api.Key) bool { return v.shows(key.Resource, key.Namespace) })
 	resp.Problems, resp.ProblemCount = v.problems()
 	notes := found.Notes(may, v.namespace)
-	resp.Notes = notes[:min(len(notes), maxProblems-1)]
+	resp.Notes = truncated(notes[:min(len(notes), maxProblems-1)])
 	if note := found.IgnoredNote(may, v.namespace); note != nil {
 		resp.Notes = append(resp.Notes, note)
 	}
 	found.CheckRestores(ctx, slices.Concat(resp.Problems, resp.Notes), s.planner(ctx))
 	if resp.HasLeader {
-		resp.OmittedPaths = omittedPaths(snap, namespaces)
+		resp.OmittedPaths = truncated(omittedPaths(snap, namespaces))
 	}
 	if resp.ImageUpdates, err = v.imageUpdates(snap); err != nil { // a note must not hide the problems
 		s.Log.Warn("read the results of image checks failed", "err", err)
 	}
+	resp.ImageUpdates = truncated(resp.ImageUpdates)
 	if may(api.Key{Resource: problems.Members}) {
 		resp.Members = v.members()
 		resp.LastBackupTime = prototime.Stamp(found.LastBackup)
@@ -69,6 +76,18 @@ func (s *Server) GetStatus(
 		resp.UnprotectedDirectoryCount = found.DirectoriesWithoutBackup
 	}
 	return resp, nil
+}
+
+// truncated returns the first entries of a list that fit into maxListBytes.
+func truncated[T proto.Message](list []T) []T {
+	size := 0
+	for i, entry := range list {
+		size += proto.Size(entry)
+		if size > maxListBytes {
+			return list[:i]
+		}
+	}
+	return list
 }
 
 // omittedPaths returns the paths that the backups of some namespaces leave out. It decodes their pods, so it is no part of a search.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -89,8 +90,11 @@ func (w *workload) available() int {
 func (w *workload) history() []string {
 	var images []string
 	add := func(t *corev1.PodTemplateSpec) {
+		pins := projects.PinsOf(t.Annotations)
+		// A tenant can write a digest of any length, and each container would get a copy.
+		maps.DeleteFunc(pins, func(_ string, pin projects.Pin) bool { return !validDigest.MatchString(pin.Digest) })
 		for _, c := range slices.Concat(t.Spec.Containers, t.Spec.InitContainers) {
-			images = append(images, projects.PinsOf(t.Annotations)[c.Image].Reference(c.Image))
+			images = append(images, pins[c.Image].Reference(c.Image))
 		}
 	}
 	for _, resource := range []string{replicaSets, "controllerrevisions.apps"} {
