@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -131,4 +132,20 @@ func TestPinsAreNotMultipliedByContainers(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestLongListsLeaveRoomForTheProblems(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		spec := corev1.PodSpec{Containers: make([]corev1.Container, 1)}
+		for i := range 300 {
+			name := fmt.Sprint("v", i)
+			source := corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/" + name + strings.Repeat("€", 1024)}}
+			spec.Volumes = append(spec.Volumes, corev1.Volume{Name: name, VolumeSource: source})
+			spec.Containers[0].VolumeMounts = append(spec.Containers[0].VolumeMounts, corev1.VolumeMount{Name: name})
+		}
+		c.putChecked("web", spec)
+		if kib := proto.Size(c.status()) >> 10; kib < 500 || kib > 520 {
+			c.t.Errorf("with 900 KiB of paths, the status has %d KiB, want about 512", kib)
+		}
+	})
 }

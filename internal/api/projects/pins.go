@@ -30,12 +30,15 @@ func (p Pin) Reference(name string) string {
 // Pins has the pins of a pod, by the names in its specification.
 type Pins map[string]Pin
 
+// maxPin limits ID@DIGEST, in bytes. Any tenant can write a pin, and readers copy it for each container.
+const maxPin = 256
+
 // PinsOf reads ImagesAnnotation. It ignores malformed entries.
 func PinsOf(annotations map[string]string) Pins {
 	pins := Pins{}
 	for entry := range strings.SplitSeq(annotations[ImagesAnnotation], ",") {
 		name, value, _ := strings.Cut(entry, "=")
-		if id, digest, _ := strings.Cut(value, "@"); id != "" {
+		if id, digest, _ := strings.Cut(value, "@"); id != "" && len(value) <= maxPin {
 			pins[name] = Pin{ID: id, Digest: digest}
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -91,8 +90,6 @@ func (w *workload) history() []string {
 	var images []string
 	add := func(t *corev1.PodTemplateSpec) {
 		pins := projects.PinsOf(t.Annotations)
-		// A tenant can write a digest of any length, and each container would get a copy.
-		maps.DeleteFunc(pins, func(_ string, pin projects.Pin) bool { return !validDigest.MatchString(pin.Digest) })
 		for _, c := range slices.Concat(t.Spec.Containers, t.Spec.InitContainers) {
 			images = append(images, pins[c.Image].Reference(c.Image))
 		}
