@@ -59,7 +59,14 @@ func (x nodeFit) explainSplitClaims(f *Finding) {
 		return nodeOf(v) == nil || claims.Replicated(v) || claims.TransferOf(v).Active()
 	})
 	rules := placement.RulesOf(&x.pod.Spec)
-	i := slices.IndexFunc(movable, func(v *corev1.PersistentVolume) bool { return rules.Allow(nodeOf(v)) })
+	i := slices.IndexFunc(movable, func(v *corev1.PersistentVolume) bool {
+		return rules.Allow(nodeOf(v)) && x.canTake(nodeOf(v), movable)
+	})
+	advice := "Bring the claims together"
+	if i < 0 {
+		i = slices.IndexFunc(movable, func(v *corev1.PersistentVolume) bool { return rules.Allow(nodeOf(v)) })
+		advice = "None of these nodes can take all claims now. Make the node schedulable and free space there, then bring them together"
+	}
 	if i < 0 {
 		return
 	}
@@ -71,10 +78,20 @@ func (x nodeFit) explainSplitClaims(f *Finding) {
 		claim := v.Spec.ClaimRef.Name
 		f.refine(fmt.Sprintf("its claim %s is on node %s, but its claim %s is on node %s",
 			movable[i].Spec.ClaimRef.Name, node, claim, claims.Home(v)), nodeKey(node))
-		f.suggest("Bring the claims together",
-			remedy.Wherry(x.pod.Namespace, "volume move %s %s --evict", remedy.Name(claim), remedy.Machine(node)))
+		f.suggest(advice, remedy.Wherry(x.pod.Namespace, "volume move %s %s --evict", remedy.Name(claim), remedy.Machine(node)))
 		return
 	}
+}
+
+// canTake reports whether a node accepts the pod, and has room for the volumes that are on other nodes.
+func (x nodeFit) canTake(n *corev1.Node, volumes []*corev1.PersistentVolume) bool {
+	room, reported := claims.LocalRoom(n, x.search.localUsage()[n.Name])
+	for _, v := range volumes {
+		if claims.Home(v) != n.Name {
+			room -= claims.Bytes(v.Spec.Capacity.Storage())
+		}
+	}
+	return mayRunOn(x.pod, n) && (room >= 0 || !reported)
 }
 
 // nodesForDevices returns all nodes that the pod, its volumes and its held claims allow.

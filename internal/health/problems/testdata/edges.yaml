@@ -659,3 +659,8 @@ update to a third version waits for a snapshot:
   deployment:
     metadata: *delayed
     spec: {template: {spec: {containers: [{name: main, image: "web:3", volumeMounts: [{name: data, mountPath: /data}]}]}}}
+claims on two nodes, of which the first is full:
+  like: pod with claims on two nodes
+  n1: &noRoom {metadata: {annotations: {local.wherry.dev/capacity: "1000"}}}
+  volume b: &sized {spec: {capacity: {storage: 1Gi}}}
+claims on two nodes that are both full: {like: pod with claims on two nodes, n1: *noRoom, n2: *noRoom, volume b: *sized}
