@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -63,7 +64,7 @@ func (s *Server) GetStatus(
 	}
 	found.CheckRestores(ctx, slices.Concat(resp.Problems, resp.Notes), s.planner(ctx))
 	if resp.HasLeader {
-		resp.OmittedPaths = truncated(omittedPaths(snap, namespaces))
+		resp.OmittedPaths = omittedPaths(snap, namespaces)
 	}
 	if resp.ImageUpdates, err = v.imageUpdates(snap); err != nil { // a note must not hide the problems
 		s.Log.Warn("read the results of image checks failed", "err", err)
@@ -95,7 +96,10 @@ func omittedPaths(snap *store.Snapshot, namespaces []string) (paths []*wherryv1.
 	for _, namespace := range namespaces {
 		paths = append(paths, backupcatalog.Omitted(snap, namespace)...)
 	}
-	return paths[:min(len(paths), maxProblems)]
+	paths = problems.InTurns(paths, (*wherryv1.OmittedPath).GetNamespace)
+	paths = truncated(paths[:min(len(paths), maxProblems)])
+	slices.SortStableFunc(paths, func(a, b *wherryv1.OmittedPath) int { return cmp.Compare(a.GetNamespace(), b.GetNamespace()) })
+	return paths
 }
 
 // statusView is a report as one user sees it.
