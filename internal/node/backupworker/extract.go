@@ -12,6 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/backup/sandbox"
+	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/filetree"
 )
 
 // extract replaces the content of dir by an archive of restic, with holes in the place of zeros. Such an
@@ -27,7 +29,7 @@ func extract(dir string, archive *tar.Reader) error {
 		return err
 	}
 	for _, e := range entries {
-		if err := root.RemoveAll(e.Name()); err != nil {
+		if err := filetree.Remove(beneath.Join(dir, e.Name())); err != nil {
 			return err
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/filetree"
 	"github.com/wherry-project/wherry/internal/base/mounts"
 )
 
@@ -175,7 +176,7 @@ func (w workspace) clear() error {
 		return err
 	}
 	defer view.Close()
-	if err := os.RemoveAll(beneath.Join(mounts.PathOf(view), incoming)); err != nil {
+	if err := filetree.Remove(beneath.Join(mounts.PathOf(view), incoming)); err != nil {
 		return err
 	}
 	switch stays, err := has(w.dir, former); {
