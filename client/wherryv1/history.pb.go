@@ -840,7 +840,7 @@ func (*RestoreApplicationRequest_LatestTime) isRestoreApplicationRequest_Moment(
 // A response of RestoreApplication.
 type RestoreApplicationResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only in the first response.
+	// Only in one response.
 	Plan *RestorePlan `protobuf:"bytes,1,opt,name=plan,proto3" json:"plan,omitempty"`
 	// How far the restore has come.
 	Progress *Progress `protobuf:"bytes,2,opt,name=progress,proto3" json:"progress,omitempty"`

@@ -37,8 +37,9 @@ type HistoryClient interface {
 	// administrators get the points of a former namespace with the same name.
 	ListRestorePoints(ctx context.Context, in *ListRestorePointsRequest, opts ...grpc.CallOption) (*ListRestorePointsResponse, error)
 	// RestoreApplication returns a namespace, a workload or a claim to a restore point. Only cluster
-	// administrators may call it. The first response has the plan, and means that the restore
+	// administrators may call it. The response with the plan means that the restore
 	// is stored: it continues if the call ends. The status OK means that it is complete.
+	// Earlier responses only report the progress of a long check of the backups.
 	//
 	// If the caller must choose a point, the error is FAILED_PRECONDITION, with a violation of
 	// the type CHOICE and the subject points/ID for each candidate, and NOTHING_MISSING if that is why.
@@ -133,8 +134,9 @@ type HistoryServer interface {
 	// administrators get the points of a former namespace with the same name.
 	ListRestorePoints(context.Context, *ListRestorePointsRequest) (*ListRestorePointsResponse, error)
 	// RestoreApplication returns a namespace, a workload or a claim to a restore point. Only cluster
-	// administrators may call it. The first response has the plan, and means that the restore
+	// administrators may call it. The response with the plan means that the restore
 	// is stored: it continues if the call ends. The status OK means that it is complete.
+	// Earlier responses only report the progress of a long check of the backups.
 	//
 	// If the caller must choose a point, the error is FAILED_PRECONDITION, with a violation of
 	// the type CHOICE and the subject points/ID for each candidate, and NOTHING_MISSING if that is why.

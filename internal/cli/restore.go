@@ -257,10 +257,19 @@ func (r *restoring) carryOut(ctx context.Context, request *wherryv1.RestoreAppli
 			for _, warning := range resp.GetProgress().GetWarnings() {
 				progress.Warnings = append(progress.Warnings, r.word(warning))
 			}
-			f.show(progress, true)
-			if resp.GetTotalBytes() >= 1e6 { // the unit is MB
-				f.report.Show(rate.describe(resp.GetRestoredBytes(), resp.GetTotalBytes(), time.Now()))
+			begins := resp.GetPlan() != nil
+			if begins {
+				rate = byteRate{}
 			}
+			f.show(progress, begins)
+			if resp.GetTotalBytes() < 1e6 { // the unit is MB
+				return nil
+			}
+			text := rate.describe(resp.GetRestoredBytes(), resp.GetTotalBytes(), time.Now())
+			if !f.stored {
+				text = progress.GetDetail() + ": " + text
+			}
+			f.report.Show(text)
 			return nil
 		})
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -42,12 +43,15 @@ func (f fakeRestores) RestoreApplication(r *wherryv1.RestoreApplicationRequest, 
 		return out.Send(&wherryv1.RestoreApplicationResponse{Plan: plan})
 	case r.GetPoint() == "damaged":
 		return apierr.FailedPrecondition(errors.New("a pack is damaged"))
+	case r.GetPoint() == "large":
+		f.calls <- "check"
+		return cmp.Or(out.Send(&wherryv1.RestoreApplicationResponse{TotalBytes: 1e9}), apierr.Unavailable("lost"))
 	case r.GetFollowOnly():
 		f.calls <- "follow"
 		return nil
 	}
 	f.calls <- "restore:" + r.GetEtag()
-	if err := out.Send(&wherryv1.RestoreApplicationResponse{}); err != nil {
+	if err := out.Send(&wherryv1.RestoreApplicationResponse{Plan: &wherryv1.RestorePlan{}}); err != nil {
 		return err
 	}
 	return apierr.Unavailable("lost")
@@ -82,6 +86,7 @@ func TestRestoreDialogue(t *testing.T) {
 		{name: "a confirmed dry run", flags: restoring{to: "first", dryRun: true, yes: true}, calls: "plan:first"},
 		{name: "a second call only follows", flags: restoring{to: "first", yes: true}, calls: "plan:first restore:seen follow",
 			printed: "--to before-restore` undoes it"},
+		{name: "an interrupted check is not followed", flags: restoring{to: "large", yes: true}, calls: "plan:large check", err: "lost"},
 		{name: "a running restore needs no answer", flags: restoring{to: "running"}, calls: "plan:running follow", printed: "is running"},
 		{name: "a failure", flags: restoring{to: "damaged", yes: true}, calls: "plan:damaged", err: "a pack is damaged"},
 	} {

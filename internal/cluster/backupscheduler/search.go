@@ -34,8 +34,8 @@ func (a *Scheduler) FindBackup(ctx context.Context, namespace, claim, id string)
 	return found, nil
 }
 
-// VerifyBackup reads all data of a backup, and compares them with their checksums.
-func (a *Scheduler) VerifyBackup(ctx context.Context, series, id string) error {
+// VerifyBackup reads all data of a backup, compares them with their checksums, and writes them to data as an archive.
+func (a *Scheduler) VerifyBackup(ctx context.Context, series, id string, data io.Writer) error {
 	v, err := a.current(ctx)
 	if err != nil {
 		return err
@@ -44,7 +44,10 @@ func (a *Scheduler) VerifyBackup(ctx context.Context, series, id string) error {
 	if e == nil {
 		return errNoSuchBackup
 	}
-	return v.withOwnKey(e).Dump(ctx, id, sandbox.Data, func(io.Reader) error { return nil }) // Dump reads the rest
+	return v.withOwnKey(e).Dump(ctx, id, sandbox.Data, func(archive io.Reader) error {
+		_, err := io.Copy(data, archive)
+		return err
+	})
 }
 
 // choice is a backup to restore.

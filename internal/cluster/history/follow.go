@@ -42,7 +42,7 @@ var activities = map[restorerecord.Phase]string{
 type follower struct {
 	*Server
 	namespace, id string
-	send          func(*wherryv1.RestoreApplicationResponse) error
+	send          sender
 
 	// The caller has got last, the problem, and so many of the warnings.
 	last    *wherryv1.RestoreApplicationResponse

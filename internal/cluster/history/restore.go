@@ -62,9 +62,10 @@ func (s *Server) RestoreApplication(r *wherryv1.RestoreApplicationRequest, out w
 	return statusError(s.restore(out.Context(), r, out.Send), r.GetNamespace())
 }
 
-func (s *Server) restore(
-	ctx context.Context, r *wherryv1.RestoreApplicationRequest, send func(*wherryv1.RestoreApplicationResponse) error,
-) error {
+// sender sends a response to the caller of a restore.
+type sender func(*wherryv1.RestoreApplicationResponse) error
+
+func (s *Server) restore(ctx context.Context, r *wherryv1.RestoreApplicationRequest, send sender) error {
 	user, subject, err := s.admitAdmin(ctx, r.GetNamespace(), r.GetSubject())
 	if err != nil {
 		return err
@@ -83,7 +84,7 @@ func (s *Server) restore(
 		Request:   r.GetRequestId(),
 		Arguments: fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%#v", request))),
 	}
-	restore, err := s.findOrBegin(ctx, r, request, wanted)
+	restore, err := s.findOrBegin(ctx, r, request, wanted, send)
 	if err != nil {
 		return err
 	}
@@ -133,7 +134,7 @@ func parseRequest(r *wherryv1.RestoreApplicationRequest, subject api.Key) (resto
 
 // findOrBegin returns the restore that an earlier call has begun for the request, or plans and stores wanted.
 func (s *Server) findOrBegin(
-	ctx context.Context, r *wherryv1.RestoreApplicationRequest, request restoreplan.Request, wanted restorerecord.Restore,
+	ctx context.Context, r *wherryv1.RestoreApplicationRequest, request restoreplan.Request, wanted restorerecord.Restore, send sender,
 ) (*restorerecord.Restore, error) {
 	snap, log, err := s.loadLog(ctx, request.Namespace, store.Linearizable)
 	if err != nil {
@@ -150,7 +151,7 @@ func (s *Server) findOrBegin(
 		return nil, errPlanChanged
 	}
 	if !r.GetValidateOnly() {
-		if wanted.Plan, err = s.verified(ctx, wanted.User, request, wanted.Plan); err != nil {
+		if wanted.Plan, err = s.verified(ctx, wanted.User, request, wanted.Plan, send); err != nil {
 			return nil, err
 		}
 	}

@@ -32,10 +32,12 @@ func requestFor(point string) *request {
 	}
 }
 
-// call hangs up after the first response.
+// call hangs up after the plan.
 func (b *bed) call(r *request) (plan *wherryv1.RestorePlan, err error) {
 	err = b.server.restore(b.Context(), r, func(resp *wherryv1.RestoreApplicationResponse) error {
-		plan = resp.GetPlan()
+		if plan = resp.GetPlan(); plan == nil {
+			return nil
+		}
 		return context.Canceled
 	})
 	if plan != nil {
@@ -198,5 +200,24 @@ func TestBackupsAreReadBeforeAnyIsRestored(t *testing.T) {
 		b.refuses(r, "of claim data is damaged or out of reach")
 		b.backups.Endless = "00000002"
 		b.accepts(r)
+	})
+}
+
+func TestLongCheckShowsItsBytes(t *testing.T) {
+	runWithData(t, "before the plan", func(b *bed) {
+		b.backups.Bytes = 1000
+		b.live(bound("logs", "l"), backup("data", "logs"))
+		b.backups.Endless = "00000001"
+		r := requestFor(points.LastBackup)
+		r.Subject = nil
+		var first *wherryv1.RestoreApplicationResponse
+		err := b.server.restore(b.Context(), r, func(resp *wherryv1.RestoreApplicationResponse) error {
+			first = resp
+			return context.Canceled
+		})
+		if err == nil || first.GetPlan() != nil || first.GetRestoredBytes() != 500 || first.GetTotalBytes() != 1000 {
+			b.Errorf("got the response {%v} and %v, want 500 of 1000 bytes and an error", first, err)
+		}
+		b.wantPhases()
 	})
 }

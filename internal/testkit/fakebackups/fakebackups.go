@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"testing"
 	"time"
@@ -114,11 +115,15 @@ func (r *Repository) FindBackup(_ context.Context, namespace, claim, id string) 
 }
 
 // VerifyBackup implements history.Repository.
-func (r *Repository) VerifyBackup(ctx context.Context, _, id string) error {
+func (r *Repository) VerifyBackup(ctx context.Context, _, id string, data io.Writer) error {
 	switch id {
 	case r.Damaged:
 		return errors.New("ciphertext verification failed")
 	case r.Endless:
+		time.Sleep(10 * time.Second)
+		if _, err := data.Write(make([]byte, r.Bytes/2)); err != nil {
+			return err
+		}
 		<-ctx.Done()
 	}
 	return ctx.Err()
