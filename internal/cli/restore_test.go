@@ -43,7 +43,7 @@ func (f fakeRestores) RestoreApplication(r *wherryv1.RestoreApplicationRequest, 
 		return out.Send(&wherryv1.RestoreApplicationResponse{Plan: plan})
 	case r.GetPoint() == "damaged":
 		return apierr.FailedPrecondition(errors.New("a pack is damaged"))
-	case r.GetPoint() == "large":
+	case r.GetPoint() == "large" && !r.GetFollowOnly():
 		f.calls <- "check"
 		return cmp.Or(out.Send(&wherryv1.RestoreApplicationResponse{TotalBytes: 1e9}), apierr.Unavailable("lost"))
 	case r.GetFollowOnly():

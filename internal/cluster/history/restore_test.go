@@ -35,7 +35,8 @@ func requestFor(point string) *request {
 // call hangs up after the plan.
 func (b *bed) call(r *request) (plan *wherryv1.RestorePlan, err error) {
 	err = b.server.restore(b.Context(), r, func(resp *wherryv1.RestoreApplicationResponse) error {
-		if plan = resp.GetPlan(); plan == nil {
+		plan = resp.GetPlan()
+		if plan == nil {
 			return nil
 		}
 		return context.Canceled

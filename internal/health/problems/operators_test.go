@@ -130,8 +130,8 @@ func TestNoRemedyChangesAManagedObject(t *testing.T) {
 	changes := regexp.MustCompile(`^wherry (-n \S+ )?(edit|patch|delete|set|scale|annotate|rollout|apply|replace) `)
 	leadsToManager := regexp.MustCompile(`kustomizations|tenants|^argocd `)
 	// Changing the owner is right. So is removing the finalizer of what is deleted anyway. No manifest has the
-	// annotation that acknowledges a transfer, so no tool sets it back.
-	allowed := regexp.MustCompile(`edit tenants|/metadata/finalizers/|local.wherry.dev/acknowledged=`)
+	// annotations that acknowledge a transfer or answer a waiting update, so no tool sets them back.
+	allowed := regexp.MustCompile(`edit tenants|/metadata/finalizers/|local.wherry.dev/acknowledged=|wherry.dev/rollback-request=`)
 	// Unless an operator is above it, a built-in controller may lose a pod or a run.
 	ends := regexp.MustCompile(`^(ClaimDamaged|StuckTerminating): .* delete pod|^CronJobMissed: .* delete job/|Its StatefulSet has changed`)
 	for manager, mark := range marks {
