@@ -142,9 +142,9 @@ func TestConversionWebhook(t *testing.T) {
 	do(200, `"storedVersions":["v1","v2"]`, "PATCH", definition+"/routes.example.com",
 		`[{"op":"replace","path":"/spec/versions/0/storage","value":false},{"op":"replace","path":"/spec/versions/1/storage","value":true}]`,
 		"Content-Type: application/json-patch+json")
+	do(200, "", "GET", "/apis", "") // waits until the new storage version is in effect
 	do(200, `"name":"a","port":"4"`, "GET", pathV2+"/r1", "")
 	do(200, `"host":"b:2"`, "GET", pathV1+"/r2", "")
-	do(200, "", "GET", "/apis", "") // waits until the new storage version is in effect
 	if hook.empty.Load() {
 		t.Error("an object without content was converted")
 	}
