@@ -165,6 +165,7 @@ func eventually(t *testing.T, check func() error) {
 	t.Helper()
 	deadline := time.Now().Add(patience)
 	for {
+		began := time.Now()
 		err := check()
 		if err == nil {
 			return
@@ -172,7 +173,8 @@ func eventually(t *testing.T, check func() error) {
 		if time.Now().After(deadline) || errors.Is(err, errOff) {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Second)
+		// An emulated machine needs seconds to start wherry, and makes little other progress meanwhile.
+		time.Sleep(min(time.Second+time.Since(began), 10*time.Second))
 	}
 }
 
