@@ -304,7 +304,7 @@ guests() {
 }
 
 # These tests of e2e/vm belong to the suite replicas.
-replicated='^Test(LossyDisk|ReplicatedClaims)$'
+replicated='^Test(LossyDisk|ReplicatedClaims|TwoMachines)$'
 
 suite_vm() {
 	local amd64 arm64

@@ -47,6 +47,7 @@ jobs:
           - {suite: replicas, test: TestLink}
           - {suite: replicas, test: TestGate}
           - {suite: replicas, test: TestLossyDisk}
+          - {suite: replicas, test: TestTwoMachines}
           - {suite: replicas, test: TestReplicatedClaims}
     runs-on: ubuntu-24.04
     timeout-minutes: 300

@@ -141,7 +141,7 @@ type database struct {
 }
 
 // newDatabase starts a client, which ends with the running test.
-func (c *trio) newDatabase(port int) *database {
+func (c *leanCluster) newDatabase(port int) *database {
 	d := &database{readers: map[*machine]*postgres.Client{}, errors: map[string]error{}}
 	d.lastID.Store(time.Now().UnixMilli()) // above the rows of earlier runs on a kept cluster
 	ctx := c.t.Context()
@@ -196,7 +196,7 @@ func (d *database) String() string {
 }
 
 // awaitCommits waits for new commits, and returns the first of them.
-func (c *trio) awaitCommits(d *database) commit {
+func (c *leanCluster) awaitCommits(d *database) commit {
 	c.t.Helper()
 	began := time.Now()
 	c.await("commits", func() error {
@@ -209,7 +209,7 @@ func (c *trio) awaitCommits(d *database) commit {
 }
 
 // stored returns the IDs that the database has on a machine.
-func (c *trio) stored(d *database, m *machine) map[int64]bool {
+func (c *leanCluster) stored(d *database, m *machine) map[int64]bool {
 	c.t.Helper()
 	var list string
 	c.await("the rows", func() (err error) { // the reader's connection may be from before a fault
@@ -228,7 +228,7 @@ func (c *trio) stored(d *database, m *machine) map[int64]bool {
 }
 
 // verify waits until the database accepts commits, checks that it has every acknowledged commit, and returns its machine.
-func (c *trio) verify(d *database) *machine {
+func (c *leanCluster) verify(d *database) *machine {
 	c.t.Helper()
 	m := c.awaitCommits(d).on
 	want := d.since(time.Time{})
@@ -247,7 +247,7 @@ func (c *trio) verify(d *database) *machine {
 }
 
 // expectNoCommits checks that no machine acknowledges a new commit for a while. A busy machine may miss a fault, but does not fail.
-func (c *trio) expectNoCommits(d *database) {
+func (c *leanCluster) expectNoCommits(d *database) {
 	c.t.Helper()
 	began := time.Now()
 	time.Sleep(15 * time.Second)

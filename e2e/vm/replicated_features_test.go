@@ -67,7 +67,7 @@ spec:
 }
 
 // pod waits until a Deployment has exactly one pod, which runs.
-func (c *trio) pod(deployment string) corev1.Pod {
+func (c *leanCluster) pod(deployment string) corev1.Pod {
 	c.t.Helper()
 	var pods corev1.PodList
 	c.await("the pod of "+deployment, func() error {
@@ -87,25 +87,25 @@ func (c *trio) pod(deployment string) corev1.Pod {
 }
 
 // in runs a script without single quotes in the pod of a Deployment.
-func (c *trio) in(deployment, script string) string {
+func (c *leanCluster) in(deployment, script string) string {
 	c.t.Helper()
 	return c.wherry("exec " + c.pod(deployment).Name + " -- sh -ec '" + script + "'")
 }
 
 // withNote starts a Deployment with a claim of the same name, and writes a note to the claim.
-func (c *trio) withNote(name, class, note string) {
+func (c *leanCluster) withNote(name, class, note string) {
 	c.t.Helper()
 	c.apply(claimYAML(name, class, "16Mi") + deploymentYAML(name, c.all[0], sleeper, name))
 	c.writeNote(name, note)
 }
 
-func (c *trio) writeNote(name, note string) {
+func (c *leanCluster) writeNote(name, note string) {
 	c.t.Helper()
 	c.in(name, "echo "+note+" >/data/note; sync -f /data")
 }
 
 // hasNote checks that the pod and both copies have the note.
-func (c *trio) hasNote(name, want string) {
+func (c *leanCluster) hasNote(name, want string) {
 	c.t.Helper()
 	if got := c.in(name, "cat /data/note; sync -f /data"); got != want {
 		c.t.Fatalf("%s has the note %q, want %q", name, got, want)
@@ -113,7 +113,7 @@ func (c *trio) hasNote(name, want string) {
 	c.equalCopies(name)
 }
 
-func (c *trio) remove(name string) {
+func (c *leanCluster) remove(name string) {
 	c.t.Helper()
 	c.wherry("delete deployment/" + name + " pvc/" + name)
 }
@@ -167,7 +167,7 @@ func (c replicated) convert() {
 }
 
 // isTrashed waits until a machine has moved its copy to the trash.
-func (c *trio) isTrashed(v volume, m *machine) {
+func (c *leanCluster) isTrashed(v volume, m *machine) {
 	c.t.Helper()
 	m.is("trashed", "test ! -e "+v.image()+" && grep -rqs --include='*.json' "+v.name+" "+volumeDir+"/trash && echo trashed")
 }
@@ -225,7 +225,7 @@ func (c replicated) undelete() {
 }
 
 // refusesClaim creates a claim with the name "refused", and a pod for the claim. The claim must get an Event that says want, and no volume.
-func (c *trio) refusesClaim(want, claim string) {
+func (c *leanCluster) refusesClaim(want, claim string) {
 	c.t.Helper()
 	c.apply(claim + deploymentYAML("refused", c.all[0], sleeper, "refused"))
 	c.logf("%s", c.shows(want, "get events --field-selector involvedObject.name=refused -o custom-columns=:.message"))
@@ -236,7 +236,9 @@ func (c *trio) refusesClaim(want, claim string) {
 	c.wherry("delete events --field-selector involvedObject.name=refused")
 }
 
-func (c *trio) oneNode() { c.refusesClaim("add a node", claimYAML("refused", "replicated", "16Mi")) }
+func (c *leanCluster) oneNode() {
+	c.refusesClaim("add a node", claimYAML("refused", "replicated", "16Mi"))
+}
 
 // badInput checks refusals. BothDieSecondaryReturns has the promotion of a stale copy.
 func (c replicated) badInput() {

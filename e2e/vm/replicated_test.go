@@ -20,7 +20,7 @@ const (
 
 // replicated is a cluster with PostgreSQL on a replicated claim, under a client.
 type replicated struct {
-	*trio
+	*leanCluster
 	db *database
 }
 
@@ -33,7 +33,61 @@ type step struct {
 // TestReplicatedClaims runs all its subtests on one cluster, and any of them can be selected. After each, the faults end, the
 // database must have two copies again without a person's help, and it must have every acknowledged commit.
 func TestReplicatedClaims(t *testing.T) {
-	c := replicated{trio: newTrio(t, func(c *trio) { c.run("OneNode", c.oneNode) })}
+	c := startDatabase(newLeanCluster(t, 3, func(c *leanCluster) { c.run("OneNode", c.oneNode) }))
+	for _, s := range slices.Concat(faults, features, figures, []step{{"Random", replicated.randomRounds}}) {
+		passed := c.run(s.name, func() {
+			c.wherry("delete events --field-selector involvedObject.name=" + databaseClaim)
+			s.run(c)
+			c.endFaults()
+			c.settle()
+		})
+		if !passed {
+			return // the cluster is in an unknown state
+		}
+	}
+	c.checkDatabaseCopies()
+}
+
+// TestTwoMachines has a voter and a standby. A planned reboot of either machine must not freeze a replicated claim.
+// The voter's failure does, until the standby takes over.
+func TestTwoMachines(t *testing.T) {
+	c := startDatabase(newLeanCluster(t, 2, func(*leanCluster) {}))
+	voter, standby := c.all[0], c.all[1]
+	c.wherry("cluster members demote " + standby.name)
+	for _, m := range []*machine{standby, voter} {
+		c.makePrimary(standby)
+		c.logf("shut %s down", m.name)
+		m.powerOff()
+		c.verify(c.db)
+		c.powerOn(m)
+		c.settle()
+	}
+
+	c.makePrimary(standby)
+	c.cutPower(voter)
+	c.expectNoCommits(c.db)
+	out := standby.run("wherry cluster takeover --yes")
+	c.logf("%s", out)
+	if want := "replicated claim default/" + databaseClaim + " continues here"; !strings.Contains(out, want) {
+		t.Errorf("takeover does not say %q", want)
+	}
+	c.servesOn(standby)
+}
+
+// makePrimary moves the database to a machine unless it runs there, and waits until it has two copies.
+func (c replicated) makePrimary(m *machine) {
+	c.t.Helper()
+	if c.inSync(databaseClaim).Primary != m.name {
+		c.wherry("volume move --evict " + databaseClaim + " " + m.name)
+		c.awaitFailOver(m)
+		c.inSync(databaseClaim)
+	}
+}
+
+// startDatabase starts PostgreSQL and its client, and waits until the claim has two copies.
+func startDatabase(cluster *leanCluster) replicated {
+	c := replicated{leanCluster: cluster}
+	t := c.t
 	c.watch = c.recordLogger()
 	t.Cleanup(func() {
 		if t.Failed() && *keep == "" {
@@ -56,18 +110,7 @@ spec:
     metadata: {labels: {app: db}}
     spec:` + databasePod(databasePort))
 	c.settle()
-	for _, s := range slices.Concat(faults, features, figures, []step{{"Random", replicated.randomRounds}}) {
-		passed := c.run(s.name, func() {
-			c.wherry("delete events --field-selector involvedObject.name=" + databaseClaim)
-			s.run(c)
-			c.endFaults()
-			c.settle()
-		})
-		if !passed {
-			return // the cluster is in an unknown state
-		}
-	}
-	c.checkDatabaseCopies()
+	return c
 }
 
 // endFaults ends all faults.
@@ -86,7 +129,7 @@ func (c replicated) endFaults() {
 // settle waits until all nodes are ready and the database has two copies, and verifies the database.
 func (c replicated) settle() {
 	c.t.Helper()
-	c.await("three ready nodes", func() error {
+	c.await("all nodes to be ready", func() error {
 		var nodes corev1.NodeList
 		if err := c.get("/api/v1/nodes", &nodes); err != nil {
 			return err
@@ -116,7 +159,7 @@ type volume struct {
 	Reports            map[string]struct{ Port int }
 }
 
-func (c *trio) readVolume(claim string) (v volume, err error) {
+func (c *leanCluster) readVolume(claim string) (v volume, err error) {
 	var pvc corev1.PersistentVolumeClaim
 	if err := c.get("/api/v1/namespaces/default/persistentvolumeclaims/"+claim, &pvc); err != nil {
 		return v, err
@@ -147,7 +190,7 @@ func (v volume) String() string {
 func (v volume) image() string { return volumeDir + "/volumes/" + v.handle + "/image" }
 
 // recordLogger returns a function that logs the state of the database's volume if that has changed.
-func (c *trio) recordLogger() func() {
+func (c *leanCluster) recordLogger() func() {
 	var last string
 	return func() {
 		v, err := c.readVolume(databaseClaim)
@@ -159,7 +202,7 @@ func (c *trio) recordLogger() func() {
 }
 
 // awaitVolume waits until a claim's volume meets a condition.
-func (c *trio) awaitVolume(claim, what string, met func(volume) bool) (v volume) {
+func (c *leanCluster) awaitVolume(claim, what string, met func(volume) bool) (v volume) {
 	c.t.Helper()
 	c.await(claim+" to be "+what, func() (err error) {
 		if v, err = c.readVolume(claim); err == nil && !met(v) {
@@ -170,13 +213,13 @@ func (c *trio) awaitVolume(claim, what string, met func(volume) bool) (v volume)
 	return v
 }
 
-func (c *trio) inSync(claim string) volume {
+func (c *leanCluster) inSync(claim string) volume {
 	c.t.Helper()
 	return c.awaitVolume(claim, "in sync", func(v volume) bool { return v.InSync && !v.Wanted && v.condition.Reason == "InSync" })
 }
 
 // roles returns the machines of a claim that is in sync.
-func (c *trio) roles(claim string) (primary, secondary, third *machine) {
+func (c *leanCluster) roles(claim string) (primary, secondary, third *machine) {
 	c.t.Helper()
 	v := c.inSync(claim)
 	i := slices.IndexFunc(c.all, func(m *machine) bool { return m.name != v.Primary && m.name != v.Secondary })
@@ -192,13 +235,13 @@ func (c replicated) servesOn(want *machine) {
 }
 
 // hasEvent waits for an Event of a claim.
-func (c *trio) hasEvent(claim, reason string) {
+func (c *leanCluster) hasEvent(claim, reason string) {
 	c.t.Helper()
 	c.shows(reason, "get events --field-selector involvedObject.name="+claim)
 }
 
 // equalCopies waits until a claim is in sync and has two equal images. Its pods must have stopped writing.
-func (c *trio) equalCopies(claim string) volume {
+func (c *leanCluster) equalCopies(claim string) volume {
 	c.t.Helper()
 	v := c.inSync(claim)
 	sum := "set -o pipefail; dd if=" + v.image() + " iflag=direct bs=1M status=none | md5sum"

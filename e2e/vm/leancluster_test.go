@@ -48,8 +48,8 @@ printf 'data-dir: ` + lossyMount + `/controld\nheartbeat-timeout: 5s\nelection-t
 printf 'volume-dir: ` + volumeDir + `\nmax-restart-delay: 5s\nreplica-timeout: 10s\n' >"$root/etc/wherry/noded.yaml"
 umount "$root"`
 
-// trio is a cluster of three lean machines, each a member and a node. wherry and all other clients run outside.
-type trio struct {
+// leanCluster is a cluster of lean machines, each a member and a node. wherry and all other clients run outside.
+type leanCluster struct {
 	t   *testing.T
 	lan *lan
 	all []*machine
@@ -60,15 +60,16 @@ type trio struct {
 	watch func()
 }
 
-// newTrio creates the cluster, or continues with the cluster of -keep. It calls alone while a new cluster has only its first machine.
-func newTrio(t *testing.T, alone func(*trio)) *trio {
+// newLeanCluster creates a cluster of size machines, or continues with the cluster of -keep. It calls alone while a new cluster has
+// only its first machine.
+func newLeanCluster(t *testing.T, size int, alone func(*leanCluster)) *leanCluster {
 	t.Helper()
-	c := &trio{t: t, lan: &lan{t: t, dir: *keep, namespace: retainedNamespace + filepath.Base(*keep), lease: 10}}
+	c := &leanCluster{t: t, lan: &lan{t: t, dir: *keep, namespace: retainedNamespace + filepath.Base(*keep), lease: 10}}
 	if *keep == "" {
 		c.lan = newLAN(t)
 	}
 	sys := system{platform: debian12, image: c.file("lean.img"), lean: true}
-	for n := 1; n <= 3; n++ {
+	for n := 1; n <= size; n++ {
 		c.all = append(c.all, c.lan.machine(sys, n))
 	}
 	if *keep == "" {
@@ -91,9 +92,9 @@ func newTrio(t *testing.T, alone func(*trio)) *trio {
 	return c
 }
 
-func (c *trio) file(name string) string { return filepath.Join(c.lan.dir, name) }
+func (c *leanCluster) file(name string) string { return filepath.Join(c.lan.dir, name) }
 
-func (c *trio) create(alone func(*trio)) {
+func (c *leanCluster) create(alone func(*leanCluster)) {
 	c.t.Helper()
 	if *keep != "" {
 		c.lan.create()
@@ -134,14 +135,14 @@ func (c *trio) create(alone func(*trio)) {
 }
 
 // join makes a machine a member, and a node unless it is a node already.
-func (c *trio) join(m *machine) {
+func (c *leanCluster) join(m *machine) {
 	c.t.Helper()
 	line := joinLine.FindString(c.wherry("cluster token create --role control --print-join-command"))
 	m.run(strings.TrimPrefix(strings.TrimSpace(line), "sudo "))
 	c.logf("%s has joined", m.name)
 }
 
-func (c *trio) connect() {
+func (c *leanCluster) connect() {
 	c.t.Helper()
 	config, err := clientcmd.BuildConfigFromFlags("", c.all[0].file("kubeconfig"))
 	if err != nil {
@@ -168,7 +169,7 @@ func (l *lan) dial(ctx context.Context, network, address string) (conn net.Conn,
 }
 
 // run runs a subtest, which the machines report to. It reports whether the subtest has passed.
-func (c *trio) run(name string, test func()) bool {
+func (c *leanCluster) run(name string, test func()) bool {
 	outer := c.t
 	defer c.reportTo(outer)
 	return outer.Run(name, func(t *testing.T) {
@@ -177,20 +178,20 @@ func (c *trio) run(name string, test func()) bool {
 	})
 }
 
-func (c *trio) reportTo(t *testing.T) {
+func (c *leanCluster) reportTo(t *testing.T) {
 	c.t, c.lan.t = t, t
 	for _, m := range c.all {
 		m.t = t
 	}
 }
 
-func (c *trio) logf(format string, args ...any) {
+func (c *leanCluster) logf(format string, args ...any) {
 	c.t.Helper()
 	c.t.Log(time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
 }
 
 // await repeats check until it succeeds. Each minute, it logs what is missing.
-func (c *trio) await(what string, check func() error) {
+func (c *leanCluster) await(what string, check func() error) {
 	c.t.Helper()
 	began := time.Now()
 	for logged := began; ; time.Sleep(2 * time.Second) {
@@ -212,7 +213,7 @@ func (c *trio) await(what string, check func() error) {
 }
 
 // get reads an object from a member. After an error, the next call asks another member.
-func (c *trio) get(path string, object any) error {
+func (c *leanCluster) get(path string, object any) error {
 	m := c.all[c.member]
 	err := c.getFrom(m, path, object)
 	if err != nil && !errors.Is(err, errNotFound) {
@@ -224,7 +225,7 @@ func (c *trio) get(path string, object any) error {
 
 var errNotFound = errors.New("not found")
 
-func (c *trio) getFrom(m *machine, path string, object any) error {
+func (c *leanCluster) getFrom(m *machine, path string, object any) error {
 	if !m.qemu.running() {
 		return fmt.Errorf("%s does not run", m.name)
 	}
@@ -252,7 +253,7 @@ func (c *trio) getFrom(m *machine, path string, object any) error {
 }
 
 // tryWherry runs wherry in the LAN, with the member that has answered last.
-func (c *trio) tryWherry(args string) (string, error) {
+func (c *leanCluster) tryWherry(args string) (string, error) {
 	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "ip", "netns", "exec", c.lan.namespace, "sh", "-c", "exec wherry "+args)
@@ -270,7 +271,7 @@ func (c *trio) tryWherry(args string) (string, error) {
 }
 
 // wherry waits until a member has a leader, and runs a command that must succeed.
-func (c *trio) wherry(args string) string {
+func (c *leanCluster) wherry(args string) string {
 	c.t.Helper()
 	c.awaitAPI()
 	out, err := c.tryWherry(args)
@@ -280,13 +281,13 @@ func (c *trio) wherry(args string) string {
 	return out
 }
 
-func (c *trio) awaitAPI() {
+func (c *leanCluster) awaitAPI() {
 	c.t.Helper()
 	c.await("the API", func() error { return c.get("/api/v1/namespaces/default", &struct{}{}) })
 }
 
 // shows waits until the output of wherry contains want, whatever its exit code, and returns the output.
-func (c *trio) shows(want, args string) (out string) {
+func (c *leanCluster) shows(want, args string) (out string) {
 	c.t.Helper()
 	c.await("wherry "+args, func() error {
 		c.awaitAPI()
@@ -300,7 +301,7 @@ func (c *trio) shows(want, args string) (out string) {
 }
 
 // refuses runs a command that must fail, and say want.
-func (c *trio) refuses(want, args string) {
+func (c *leanCluster) refuses(want, args string) {
 	c.t.Helper()
 	c.awaitAPI()
 	out, err := c.tryWherry(args)
@@ -310,12 +311,12 @@ func (c *trio) refuses(want, args string) {
 	c.logf("wherry %s: %s", args, out)
 }
 
-func (c *trio) apply(manifest string) {
+func (c *leanCluster) apply(manifest string) {
 	c.t.Helper()
 	c.wherry("apply -f - <<'EOF'\n" + manifest + "\nEOF")
 }
 
-func (c *trio) machine(name string) *machine {
+func (c *leanCluster) machine(name string) *machine {
 	c.t.Helper()
 	for _, m := range c.all {
 		if m.name == name {
@@ -327,7 +328,7 @@ func (c *trio) machine(name string) *machine {
 }
 
 // powerOn boots the machines that are off, and waits for them.
-func (c *trio) powerOn(machines ...*machine) {
+func (c *leanCluster) powerOn(machines ...*machine) {
 	c.t.Helper()
 	var booting []*machine
 	for _, m := range machines {
@@ -342,7 +343,7 @@ func (c *trio) powerOn(machines ...*machine) {
 	}
 }
 
-func (c *trio) cutPower(machines ...*machine) {
+func (c *leanCluster) cutPower(machines ...*machine) {
 	c.t.Helper()
 	for _, m := range machines {
 		m.cutPower()
@@ -351,7 +352,7 @@ func (c *trio) cutPower(machines ...*machine) {
 }
 
 // cut drops the packets between two machines that match an expression of nftables. The LAN still reaches both machines.
-func (c *trio) cut(a, b *machine, match string) {
+func (c *leanCluster) cut(a, b *machine, match string) {
 	c.t.Helper()
 	c.lan.must(fmt.Sprintf(`nft 'table bridge cuts { chain forward { type filter hook forward priority 0;
 		iifname { %[1]s, %[2]s } oifname { %[1]s, %[2]s } %[3]s drop; }; }'`, a.name, b.name, match))
@@ -359,7 +360,7 @@ func (c *trio) cut(a, b *machine, match string) {
 }
 
 // isolate cuts a machine off from the other machines.
-func (c *trio) isolate(m *machine) {
+func (c *leanCluster) isolate(m *machine) {
 	c.t.Helper()
 	for _, other := range c.all {
 		if other != m {
@@ -370,13 +371,13 @@ func (c *trio) isolate(m *machine) {
 }
 
 // avoid makes the clients use another member.
-func (c *trio) avoid(m *machine) {
+func (c *leanCluster) avoid(m *machine) {
 	if c.all[c.member] == m {
 		c.member = (c.member + 1) % len(c.all)
 	}
 }
 
-func (c *trio) repairLinks() {
+func (c *leanCluster) repairLinks() {
 	c.t.Helper()
 	c.lan.must("nft flush ruleset")
 }
