@@ -19,7 +19,15 @@ type warner struct {
 	out []string
 }
 
+// maxWarnings ends the checks whose warnings can be far larger than the pod, such as one for each pair of files.
+const maxWarnings = 100
+
+func (w *warner) full() bool { return len(w.out) >= maxWarnings }
+
 func (w *warner) add(at *field.Path, format string, args ...any) {
+	if w.full() {
+		return
+	}
 	w.out = append(w.out, at.String()+": "+fmt.Sprintf(format, args...))
 }
 
@@ -106,6 +114,9 @@ func TermWarnings(term corev1.NodeSelectorTerm, values bool, at func() *field.Pa
 			continue
 		}
 		for j, value := range e.Values {
+			if len(out) >= maxWarnings {
+				return out
+			}
 			for _, text := range validation.IsValidLabelValue(value) {
 				out = append(out,
 					fmt.Sprintf("%s: %s is invalid, %s", at().Child("matchExpressions").Index(i).Child("values").Index(j), value, text))
@@ -129,7 +140,7 @@ func (w *warner) placement(s *corev1.PodSpec) {
 			}
 		}
 		for i, term := range n.PreferredDuringSchedulingIgnoredDuringExecution {
-			w.out = append(w.out, TermWarnings(term.Preference, true, func() *field.Path {
+			w.out = append(w.out, TermWarnings(term.Preference, !w.full(), func() *field.Path {
 				return w.spec("affinity", "nodeAffinity", "preferredDuringSchedulingIgnoredDuringExecution").Index(i).Child("preference")
 			})...)
 		}
@@ -179,24 +190,22 @@ func (w *warner) podAffinity(a *corev1.Affinity) {
 
 // hostAliases warns about duplicate addresses.
 func (w *warner) hostAliases(list []corev1.HostAlias) {
-	for i := range list {
-		for j := range i {
-			if list[i].IP == list[j].IP {
-				w.add(w.spec("hostAliases").Index(i).Child("ip"), "duplicate ip %q", list[i].IP)
-				break
-			}
+	seen := map[string]bool{}
+	for i, a := range list {
+		if seen[a.IP] {
+			w.add(w.spec("hostAliases").Index(i).Child("ip"), "duplicate ip %q", a.IP)
 		}
+		seen[a.IP] = true
 	}
 }
 
 func (w *warner) pullSecrets(list []corev1.LocalObjectReference) {
-	for i := range list {
-		for j := range i {
-			if list[i].Name == list[j].Name {
-				w.add(w.spec("imagePullSecrets").Index(i).Child("name"), "duplicate name %q", list[i].Name)
-				break
-			}
+	seen := map[string]bool{}
+	for i, s := range list {
+		if seen[s.Name] {
+			w.add(w.spec("imagePullSecrets").Index(i).Child("name"), "duplicate name %q", s.Name)
 		}
+		seen[s.Name] = true
 	}
 	for i, s := range list {
 		if s.Name == "" {

@@ -115,6 +115,9 @@ func (w *warner) ports(s *corev1.PodSpec) {
 		return
 	}
 	for i, p := range all {
+		if w.full() {
+			return
+		}
 		if p.HostIP != "" && p.HostPort == 0 {
 			w.add(p.at(), "hostIP set without hostPort: %s", fmt.Sprintf("%+v", *p.ContainerPort))
 		}

@@ -163,3 +163,29 @@ func BenchmarkWarnings(b *testing.B) {
 		}
 	}
 }
+
+// Every member computes the warnings of all stored workloads in each search for problems.
+func TestWarningsAreBounded(t *testing.T) {
+	long := strings.Repeat("x", 4000)
+	files := slices.Repeat([]corev1.KeyToPath{{Key: "k", Path: "a"}}, 50)
+	secret := &corev1.SecretVolumeSource{SecretName: long, Items: files}
+	projected := &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{
+		{Secret: &corev1.SecretProjection{LocalObjectReference: corev1.LocalObjectReference{Name: long}, Items: files}},
+	}}
+	terms := slices.Repeat([]corev1.PreferredSchedulingTerm{{Preference: corev1.NodeSelectorTerm{
+		MatchExpressions: []corev1.NodeSelectorRequirement{{Key: "a", Values: slices.Repeat([]string{"-"}, 500)}},
+	}}}, 10)
+	for name, spec := range map[string]*corev1.PodSpec{
+		"files":           {Volumes: []corev1.Volume{{VolumeSource: corev1.VolumeSource{Secret: secret}}}},
+		"projected files": {Volumes: []corev1.Volume{{VolumeSource: corev1.VolumeSource{Projected: projected}}}},
+		"ports":           {Containers: []corev1.Container{{Ports: slices.Repeat([]corev1.ContainerPort{{ContainerPort: 80}}, 200)}}},
+		"label values": {
+			Affinity: &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{PreferredDuringSchedulingIgnoredDuringExecution: terms}},
+		},
+	} {
+		pod := corev1.Pod{Spec: *spec}
+		if size := len(strings.Join(podspec.Warnings(nil, &pod.ObjectMeta, &pod.Spec), "")); size == 0 || size > 128<<10 {
+			t.Errorf("%s: the warnings have %d bytes, want some and at most 128 KiB", name, size)
+		}
+	}
+}

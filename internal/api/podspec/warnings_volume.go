@@ -71,14 +71,15 @@ func VolumeWarnings(at *field.Path, s *corev1.PersistentVolumeSource) []string {
 // file is the path of a file in a volume and, in a projected volume, the source that it comes from.
 type file struct{ path, source, name string }
 
+// String truncates the path and the name, whose lengths validation does not limit.
 func (f file) String() string {
 	switch {
 	case f.source == "":
-		return fmt.Sprintf("%q", f.path)
+		return fmt.Sprintf("%.1024q", f.path)
 	case f.name == "":
-		return fmt.Sprintf("%q (%s)", f.path, f.source)
+		return fmt.Sprintf("%.1024q (%s)", f.path, f.source)
 	}
-	return fmt.Sprintf("%q (%s %q)", f.path, f.source, f.name)
+	return fmt.Sprintf("%.1024q (%s %.253q)", f.path, f.source, f.name)
 }
 
 // overlaps warns about files of a volume that have the same path, or a path below another file.
@@ -87,15 +88,15 @@ func (w *warner) overlaps(list []corev1.Volume) {
 		v := &list[i]
 		switch {
 		case v.ConfigMap != nil:
-			w.overlap(v.Name, items(v.ConfigMap.Items, "", ""), func() string { return fmt.Sprintf("ConfigMap %q", v.ConfigMap.Name) })
+			w.overlap(v.Name, items(v.ConfigMap.Items, "", ""), func() string { return fmt.Sprintf("ConfigMap %.253q", v.ConfigMap.Name) })
 		case v.Secret != nil:
-			w.overlap(v.Name, items(v.Secret.Items, "", ""), func() string { return fmt.Sprintf("Secret %q", v.Secret.SecretName) })
+			w.overlap(v.Name, items(v.Secret.Items, "", ""), func() string { return fmt.Sprintf("Secret %.253q", v.Secret.SecretName) })
 		case v.DownwardAPI != nil:
 			w.overlap(v.Name, downward(v.DownwardAPI.Items, ""), func() string { return "DownwardAPI" })
 		case v.Projected != nil:
 			var all []file
 			for _, s := range v.Projected.Sources {
-				if s == (corev1.VolumeProjection{}) {
+				if s == (corev1.VolumeProjection{}) && !w.full() {
 					w.out = append(w.out, fmt.Sprintf("volume %q (Projected) has no sources provided", v.Name))
 				}
 				all = append(all, projected(s)...)
@@ -158,6 +159,9 @@ func (w *warner) overlap(volume string, files []file, what func() string) {
 	for i := range files {
 		files[i].path = strings.TrimRight(files[i].path, "/")
 		for _, other := range files[:i] {
+			if w.full() {
+				return
+			}
 			if within(files[i].path, other.path) || within(other.path, files[i].path) {
 				w.out = append(w.out, fmt.Sprintf("volume %q (%s): overlapping paths: %s with %s", volume, what(), files[i], other))
 			}
