@@ -26,7 +26,11 @@ import (
 type flow struct {
 	from, to *corev1.Pod
 	port     int32
+	named    namedPorts // of the pod to
 }
+
+// namedPorts has the sorted numbers of a pod's TCP ports by name.
+type namedPorts map[string][]int32
 
 // obstacle is a policy that isolates one end of a flow, while no policy allows the flow. The zero value means no obstacle.
 type obstacle struct {
@@ -48,17 +52,25 @@ type policyCheck struct {
 	pods      answers[string, []*corev1.Pod]
 	selectors answers[*metav1.LabelSelector, labels.Selector]
 	obstacles answers[podPort, obstacle]
+	ports     answers[*corev1.Pod, namedPorts]
+	sizes     answers[*networkingv1.NetworkPolicy, int]
+	source    string         // the namespace of the current route
+	work      map[string]int // by source, the bytes of the policies that were applied
 }
+
+// maxPolicyWork ends the check for the routes of one namespace, since all namespaces wait for one search.
+const maxPolicyWork = 64 << 20
 
 // checkPolicies reports the Ingresses and routes whose backend or authentication server a NetworkPolicy closes to ingressd.
 func checkPolicies(s *search, connections []ingresses.Connection) {
-	c := &policyCheck{search: s}
+	c := &policyCheck{search: s, work: map[string]int{}}
 	groups := firstOfGroup[string]{}
 	for _, to := range connections {
 		unrestricted := len(c.policiesIn(to.Service.Namespace))+len(c.policiesIn(routing.Namespace)) == 0
 		if unrestricted || s.find(sourceKey(to.For), aspectNetwork) != nil {
 			continue
 		}
+		c.source = sourceKey(to.For).Namespace
 		if o := c.obstacleTo(to); o.policy != nil {
 			f := s.add(blockedByPolicy(s, to, o))
 			if !f.Quiet { // a new route must not hide the outage of an older route
@@ -127,7 +139,10 @@ func (c *policyCheck) podsWith(namespace string, set labels.Set) []*corev1.Pod {
 // obstacleTo returns the first obstacle between any pod of ingressd and any pod of a Service.
 func (c *policyCheck) obstacleTo(to ingresses.Connection) obstacle {
 	for _, pod := range c.podsWith(to.Service.Namespace, to.Service.Spec.Selector) {
-		for _, port := range portNumbers(pod, to.Port) {
+		for _, port := range c.namedPortsOf(pod).numbers(to.Port) {
+			if c.work[c.source] > maxPolicyWork {
+				return obstacle{}
+			}
 			if o := c.obstacles.get(podPort{pod, port}, func() obstacle { return c.obstacleAt(pod, port) }); o.policy != nil {
 				return o
 			}
@@ -138,7 +153,7 @@ func (c *policyCheck) obstacleTo(to ingresses.Connection) obstacle {
 
 func (c *policyCheck) obstacleAt(pod *corev1.Pod, port int32) obstacle {
 	for _, proxy := range c.podsWith(routing.Namespace, labels.Set{"app.kubernetes.io/name": routing.Name}) {
-		f := flow{from: proxy, to: pod, port: port}
+		f := flow{from: proxy, to: pod, port: port, named: c.namedPortsOf(pod)}
 		o := cmp.Or(c.checkEnd(f, pod, networkingv1.PolicyTypeIngress), c.checkEnd(f, proxy, networkingv1.PolicyTypeEgress))
 		if o.policy != nil {
 			return o
@@ -150,6 +165,7 @@ func (c *policyCheck) obstacleAt(pod *corev1.Pod, port int32) obstacle {
 // checkEnd applies the policies of one end of a flow.
 func (c *policyCheck) checkEnd(f flow, end *corev1.Pod, direction networkingv1.PolicyType) (first obstacle) {
 	for _, p := range c.policiesIn(end.Namespace) {
+		c.work[c.source] += c.sizes.get(p, p.Spec.Size)
 		if !slices.Contains(p.Spec.PolicyTypes, direction) || !c.matches(&p.Spec.PodSelector, end.Labels) {
 			continue
 		}
@@ -221,13 +237,31 @@ func (f flow) hasPortIn(ports []networkingv1.NetworkPolicyPort) bool {
 		case p.EndPort != nil:
 			return p.Port.IntVal <= f.port && f.port <= *p.EndPort
 		}
-		return slices.Contains(portNumbers(f.to, *p.Port), f.port)
+		_, found := slices.BinarySearch(f.named.numbers(*p.Port), f.port)
+		return found
 	})
 }
 
-func portNumbers(pod *corev1.Pod, port intstr.IntOrString) []int32 {
+func (c *policyCheck) namedPortsOf(pod *corev1.Pod) namedPorts {
+	return c.ports.get(pod, func() namedPorts {
+		named := namedPorts{}
+		for _, container := range podspec.LongRunning(&pod.Spec) {
+			for _, p := range container.Ports {
+				if p.Protocol == corev1.ProtocolTCP {
+					named[p.Name] = append(named[p.Name], p.ContainerPort)
+				}
+			}
+		}
+		for _, numbers := range named {
+			slices.Sort(numbers)
+		}
+		return named
+	})
+}
+
+func (n namedPorts) numbers(port intstr.IntOrString) []int32 {
 	if port.Type == intstr.String {
-		return podspec.PortNumbers(&pod.Spec, port.StrVal, corev1.ProtocolTCP)
+		return n[port.StrVal]
 	}
 	return []int32{port.IntVal}
 }

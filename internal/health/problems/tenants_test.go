@@ -183,3 +183,31 @@ func TestManyReferencesDelayNoSearch(t *testing.T) {
 		t.Errorf("a pod with %d references takes %d MiB of allocations, want at most 100", n, mib)
 	}
 }
+
+func TestNamedPortsDelayNoSearch(t *testing.T) {
+	const n = 1000
+	var containers, ports []any
+	for i := range n {
+		containers = append(containers, patch{"name": fmt.Sprint("c", i)})
+		ports = append(ports, patch{"port": fmt.Sprint("p", i)})
+	}
+	cluster := patchOf(`{home: {kind: Namespace, metadata: {name: wherry-ingress}},
+		proxy: {kind: Pod, metadata: {name: proxy, namespace: wherry-ingress, labels: {app.kubernetes.io/name: ingressd}},
+			spec: {nodeName: n1}, status: {phase: Running, podIP: 10.244.0.9, conditions: [{type: Ready, status: "True"}]}},
+		service: {spec: {ports: [{port: 80, targetPort: 8080, protocol: TCP}]}}}`)
+	var before, after runtime.MemStats
+	broken(t) // loads the kinds
+	runtime.ReadMemStats(&before)
+	r := broken(t, cluster, patch{
+		"pod": patch{"spec": patch{"containers": containers}, "status": patch{"podIP": "10.244.0.2"}},
+		"policy": patch{"kind": "NetworkPolicy", "metadata": patch{"name": "p"},
+			"spec": patch{"policyTypes": []any{"Ingress"}, "ingress": []any{patch{"ports": ports}}}},
+	})
+	runtime.ReadMemStats(&after)
+	if !slices.ContainsFunc(r.Findings, func(f *Finding) bool { return f.Reason == "BlockedByPolicy" }) {
+		t.Error("the policy is not reported")
+	}
+	if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib > 100 {
+		t.Errorf("%d named ports and containers take %d MiB of allocations, want at most 100", n, mib)
+	}
+}
