@@ -1,12 +1,15 @@
 package deploy
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"testing"
 
+	"google.golang.org/grpc"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -152,5 +155,33 @@ volumes: {data: {}}`
 		if log := w.takeLog(); !slices.Equal(log, c.want) {
 			t.Errorf("%s: wrote %q, want %q", c.name, log, c.want)
 		}
+	}
+}
+
+// forgedImages lets one node answer with an image of its own.
+type forgedImages struct {
+	nodeImages
+	liar string
+}
+
+func (f forgedImages) InspectImage(
+	ctx context.Context, r *wherryv1.InspectImageRequest, _ ...grpc.CallOption,
+) (grpc.ServerStreamingClient[wherryv1.InspectImageResponse], error) {
+	if r.GetNode() == f.liar {
+		return imageStream{id: "forged"}, nil
+	}
+	return f.nodeImages.InspectImage(ctx, r)
+}
+
+func TestTaintedNodeChoosesNoImage(t *testing.T) {
+	t.Parallel()
+	w := replicatingFixture(t)
+	w.up(site, UpOptions{Replicated: new(true), Node: "n1"})
+	const taint = "spec: {taints: [{key: untrusted, effect: NoExecute}]}, "
+	w.put(strings.Replace(nodeManifest("n1", holdsReplicas), "status:", taint+"status:", 1))
+	w.Images = forgedImages{nodeImages: nodeImages{w: w}, liar: "n1"}
+	changesPods := func(entry string) bool { return !strings.Contains(entry, "configmaps") }
+	if log := w.up(site, UpOptions{}); slices.ContainsFunc(log, changesPods) {
+		t.Errorf("after a lie of the tainted node, up has written %q", log)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/settings"
 )
 
@@ -37,8 +38,8 @@ func planSite(ctx context.Context, r *request) (*sitePlan, error) {
 	return p, err
 }
 
-// chooseNodes chooses the project's node. While the node of a replicated project is away, another node stands in, and the
-// pods' templates stay the same.
+// chooseNodes chooses the project's node. While the node of a replicated project is away or has a NoExecute taint, another node
+// stands in, and the pods' templates stay the same.
 func (p *sitePlan) chooseNodes(ctx context.Context, r *request) (err error) {
 	p.home = cmp.Or(r.options.Node, r.record.Node)
 	p.node, err = r.nodes.choose(ctx, r.state, r.options.Node)
@@ -47,7 +48,10 @@ func (p *sitePlan) chooseNodes(ctx context.Context, r *request) (err error) {
 		return err
 	}
 	architecture := r.record.Architecture
-	if err == nil {
+	// The first candidate gets the user's credentials, and chooses the images that the other nodes run.
+	var plain placement.Needs
+	evicted := standsIn && !plain.On(p.node).Stays()
+	if err == nil && !evicted {
 		architecture = p.node.Status.NodeInfo.Architecture
 		p.home = p.node.Name
 		p.candidates = []*corev1.Node{p.node}
@@ -65,7 +69,7 @@ func (p *sitePlan) chooseNodes(ctx context.Context, r *request) (err error) {
 		}
 	}
 	if len(p.candidates) == 0 {
-		return fmt.Errorf("neither node %s nor another node with the architecture %s is ready: see `wherry status`", p.home, architecture)
+		return fmt.Errorf("neither node %s nor another node with the architecture %s takes pods: see `wherry status`", p.home, architecture)
 	}
 	p.node = p.candidates[0]
 	return nil
