@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -386,4 +387,18 @@ func TestNodeLeavesRoomForTaintsAndDeletions(t *testing.T) {
 	wants(t, err, nil, "")
 	_, err = c.delete("pods", "demo", "p", metav1.DeleteOptions{})
 	wants(t, err, nil, "")
+}
+
+func TestNodeCannotProlongADeletion(t *testing.T) {
+	c := local(t)
+	c.boundPod(aPod, "n1")
+	asNode := c.api.As(node("n1"))
+	key := api.Key{Resource: "pods", Namespace: "demo", Name: "p"}
+	decades := grace(1 << 30)
+	wants(t, asNode.Delete(t.Context(), key, decades), apierr.ErrForbidden, "")
+	eviction := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: "p"}, DeleteOptions: &decades}
+	_, err := c.api.Create(t.Context(), node("n1"), c.at("pods", "demo", "p", "eviction"), eviction, api.WriteOptions{})
+	wants(t, err, apierr.ErrForbidden, "")
+	wants(t, asNode.Delete(t.Context(), key, grace(30)), nil, "")
+	wants(t, asNode.Delete(t.Context(), key, grace(0)), nil, "")
 }

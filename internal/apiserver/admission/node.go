@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -150,6 +151,11 @@ func ownPod(r *Request) error {
 	old := r.Old.(*corev1.Pod)
 	if old.Spec.NodeName != r.Node {
 		return errors.New("modify pods that are not bound to it")
+	}
+	// A pod's tokens are valid throughout its grace period, which no taint shortens.
+	o, deletes := r.Options.(*metav1.DeleteOptions)
+	if deletes && ptr.Deref(o.GracePeriodSeconds, 0) > max(ptr.Deref(old.Spec.TerminationGracePeriodSeconds, 0), 0) {
+		return errors.New("give a pod a longer grace period than its spec.terminationGracePeriodSeconds")
 	}
 	pod, ok := r.Object.(*corev1.Pod)
 	if !ok {
