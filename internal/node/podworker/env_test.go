@@ -373,6 +373,16 @@ func TestTerminationMessage(t *testing.T) {
 	}
 }
 
+// TestLogTailBeginsAnywhere: the tail of a long log begins within a line, so its first bytes are the container's own.
+func TestLogTailBeginsAnywhere(t *testing.T) {
+	const log = "2026-01-02T03:04:05Z stdout F a    b\n2026-01-02T03:04:05Z stderr F last\n"
+	for i := range strings.Index(log, "\n") {
+		if got := lastWords([]byte(log[i:])); !strings.HasSuffix(got, "last\n") {
+			t.Errorf("lastWords(%q) = %q, want the last line at its end", log[i:], got)
+		}
+	}
+}
+
 func TestVolumeTranslation(t *testing.T) {
 	mode := int32(0o400)
 	yes := true

@@ -191,14 +191,12 @@ func lastWords(log []byte) string {
 	lines = lines[max(0, len(lines)-maxLogLines):]
 	var b strings.Builder
 	for _, l := range lines {
-		parts := bytes.SplitN(l, []byte{' '}, 4) // time, stream, F or P, text
-		if len(parts) < 3 {
-			continue
+		line, err := shim.ParseLine(l)
+		if err != nil {
+			continue // the tail of a log may begin within a line
 		}
-		if len(parts) == 4 {
-			b.Write(parts[3])
-		}
-		if parts[2][0] == 'F' {
+		b.Write(line.Text)
+		if !line.Partial {
 			b.WriteByte('\n')
 		}
 	}
