@@ -54,6 +54,8 @@ func SetGroup(ctx context.Context, dir string, group int64, always bool) error {
 			return nil
 		case err != nil:
 			return err
+		case len(path) >= syscall.PathMax: // the walk holds the path of each level, so a deep tree would exhaust the memory
+			return fmt.Errorf("the path that begins with %.100q: %w; shorten it in a pod without fsGroup", path, syscall.ENAMETOOLONG)
 		}
 		return set(path)
 	})
