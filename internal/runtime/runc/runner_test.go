@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/runtime"
@@ -122,6 +123,25 @@ func (p *pod) longExec(ctx context.Context, c runtime.Container) (program, runne
 		p.Fatalf("the runner has the children %v", found)
 	}
 	return found[0], runner, done
+}
+
+// TestExecCannotChangeTheNodesNull: a program without input has the node's /dev/null, whose owner is the container's root too.
+func TestExecCannotChangeTheNodesNull(t *testing.T) {
+	p := newPod(t, runtime.SandboxConfig{})
+	p.r.runner.life = patience
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	program, runner, result := p.longExec(ctx, p.start(nil, "stubborn"))
+	input := fmt.Sprintf("/proc/%d/fd/0", program.PID)
+	info, err := os.Stat(input)
+	must(t, err)
+	if err := os.Chmod(input, info.Mode()); !errors.Is(err, syscall.EROFS) {
+		t.Errorf("chmod of the program's input: got %v, want %v", err, syscall.EROFS)
+	}
+	cancel()
+	<-result
+	awaitEnd(t, program)
+	awaitEnd(t, runner)
 }
 
 func TestEndOfARunner(t *testing.T) {

@@ -119,6 +119,9 @@ func create(l *shim.Launch) (_ *shim.Launched, err error) {
 // in force.
 func start(ct *libcontainer.Container, p *libcontainer.Process, config *configs.Config) error {
 	p.LogLevel = strconv.Itoa(int(logrus.InfoLevel))
+	if err := protectNull(); err != nil {
+		return fmt.Errorf("protect the node's %s: %w", os.DevNull, err)
+	}
 	if err := ct.Start(p); err != nil {
 		return err
 	}
@@ -385,6 +388,32 @@ func setStreams(p *libcontainer.Process, tty bool, size *shim.Size) {
 		p.ConsoleWidth = size.Width
 		p.ConsoleHeight = size.Height
 	}
+}
+
+// protectNull reopens the standard input through a read-only mount, if it is the node's /dev/null and not a pipe. Otherwise
+// a container's root could change the mode and owner of that file for the whole machine.
+func protectNull() error {
+	info, err := os.Stdin.Stat()
+	if err != nil || info.Mode()&os.ModeCharDevice == 0 {
+		return err
+	}
+	tree, err := unix.OpenTree(unix.AT_FDCWD, os.DevNull, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+	if err != nil {
+		return os.NewSyscallError("open_tree", err)
+	}
+	defer unix.Close(tree)
+	err = unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
+	if errors.Is(err, unix.ENOSYS) {
+		return nil // before Linux 5.12
+	} else if err != nil {
+		return os.NewSyscallError("mount_setattr", err)
+	}
+	null, err := unix.Open(fmt.Sprintf("/proc/self/fd/%d", tree), unix.O_RDWR|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return os.NewSyscallError("open", err)
+	}
+	defer unix.Close(null)
+	return useStreams(null)
 }
 
 const oomScoreFile = "/proc/self/oom_score_adj"
