@@ -33,10 +33,12 @@ func Of(p *corev1.Pod, v *corev1.Volume) string {
 // OfPod returns the claims that a pod uses. Each claim occurs once.
 func OfPod(p *corev1.Pod) []Use {
 	var out []Use
+	seen := map[string]bool{}
 	for i := range p.Spec.Volumes {
 		v := &p.Spec.Volumes[i]
 		u := Use{Volume: v.Name, Claim: Of(p, v), Ephemeral: v.Ephemeral != nil}
-		if u.Claim != "" && !slices.ContainsFunc(out, func(o Use) bool { return o.Claim == u.Claim }) {
+		if u.Claim != "" && !seen[u.Claim] {
+			seen[u.Claim] = true
 			out = append(out, u)
 		}
 	}

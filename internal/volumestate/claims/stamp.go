@@ -110,9 +110,13 @@ func ImagesOn(claim string, pod *corev1.Pod) []string {
 
 // ImagesMounting is ImagesOn for the volumes that match, without pins.
 func ImagesMounting(s *corev1.PodSpec, match func(*corev1.Volume) bool) []string {
-	matches := func(m corev1.VolumeMount) bool {
-		return slices.ContainsFunc(s.Volumes, func(v corev1.Volume) bool { return v.Name == m.Name && match(&v) })
+	matching := map[string]bool{}
+	for i := range s.Volumes {
+		if v := &s.Volumes[i]; match(v) {
+			matching[v.Name] = true
+		}
 	}
+	matches := func(m corev1.VolumeMount) bool { return matching[m.Name] }
 	var images []string
 	for _, c := range slices.Concat(s.Containers, s.InitContainers) {
 		if entry := c.Name + "=" + c.Image; len(entry) <= maxImageEntry && slices.ContainsFunc(c.VolumeMounts, matches) {
