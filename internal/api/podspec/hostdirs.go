@@ -29,8 +29,9 @@ const (
 func DirectoriesOf(annotations map[string]string, s *corev1.PodSpec) []string {
 	var paths []string
 	volumes := listedVolumes(annotations[BackupDirectories])
+	writable := WritableMounts(s)
 	for _, volume := range volumes[:min(len(volumes), maxDirectories)] {
-		if dir, err := directoryOf(s, volume); err == nil { // the API refuses other volumes
+		if dir, err := directoryOf(s, writable, volume); err == nil { // the API refuses other volumes
 			paths = append(paths, dir)
 		}
 	}
@@ -46,15 +47,16 @@ func checkDirectories(errs *errorList, value string, s *corev1.PodSpec, at *fiel
 		errs.add(field.TooMany(at, len(volumes), maxDirectories))
 		return
 	}
+	writable := WritableMounts(s)
 	for _, volume := range volumes {
-		if _, err := directoryOf(s, volume); err != nil {
+		if _, err := directoryOf(s, writable, volume); err != nil {
 			errs.invalid(at, volume, "%v", err)
 		}
 	}
 }
 
-// directoryOf returns the path of a volume, or why the volume cannot be backed up in place.
-func directoryOf(s *corev1.PodSpec, volume string) (string, error) {
+// directoryOf returns the path of a volume, or why the volume cannot be backed up in place. writable is from WritableMounts.
+func directoryOf(s *corev1.PodSpec, writable map[string]bool, volume string) (string, error) {
 	i := slices.IndexFunc(s.Volumes, func(v corev1.Volume) bool { return v.Name == volume })
 	if i < 0 || s.Volumes[i].HostPath == nil {
 		return "", errors.New("the pod has no such hostPath volume; use a name from spec.volumes. Claims need no annotation")
@@ -63,18 +65,24 @@ func directoryOf(s *corev1.PodSpec, volume string) (string, error) {
 	if kind := ptr.Deref(source.Type, ""); kind != "" && !strings.HasPrefix(string(kind), "Directory") {
 		return "", fmt.Errorf("a hostPath of the type %s cannot be backed up; mount its directory instead", kind)
 	}
-	if !MountsWritable(s, volume) {
+	if !writable[volume] {
 		return "", errors.New("no container mounts the volume for writing; take it off the list")
 	}
 	dir := path.Clean(source.Path)
 	return dir, CheckDirectory(dir)
 }
 
-// MountsWritable reports whether a container mounts a volume without readOnly.
-func MountsWritable(s *corev1.PodSpec, volume string) bool {
-	writable := func(m corev1.VolumeMount) bool { return m.Name == volume && !m.ReadOnly }
-	writes := func(c corev1.Container) bool { return slices.ContainsFunc(c.VolumeMounts, writable) }
-	return slices.ContainsFunc(s.Containers, writes) || slices.ContainsFunc(s.InitContainers, writes)
+// WritableMounts returns the names of the volumes that a container mounts without readOnly.
+func WritableMounts(s *corev1.PodSpec) map[string]bool {
+	writable := map[string]bool{}
+	for _, list := range [][]corev1.Container{s.InitContainers, s.Containers} {
+		for i := range list {
+			for _, m := range list[i].VolumeMounts {
+				writable[m.Name] = writable[m.Name] || !m.ReadOnly
+			}
+		}
+	}
+	return writable
 }
 
 // systemDirectories belong to the operating system or to Wherry. A forged backup of one of them could take the machine over.

@@ -7,7 +7,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"iter"
-	"path"
 	"slices"
 	"strings"
 	"time"
@@ -203,7 +202,8 @@ func Omitted(s *store.Snapshot, namespace string) []*wherryv1.OmittedPath {
 func (p HostPath) shortPath() string { return fmt.Sprintf("%.1024s", strings.ToValidUTF8(p.Path, "?")) }
 
 func (p HostPath) isWithin(named map[HostPath][]*corev1.Pod) bool {
-	for dir := p.shortPath(); dir != path.Dir(dir); dir = path.Dir(dir) {
+	// path.Dir would clean each of up to 500 parents, which takes seconds for the paths of one template.
+	for dir := p.shortPath(); dir != ""; dir = dir[:max(strings.LastIndexByte(dir, '/'), 0)] {
 		if _, found := named[HostPath{Namespace: p.Namespace, Path: dir}]; found {
 			return true
 		}

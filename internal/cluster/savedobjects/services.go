@@ -39,8 +39,9 @@ func IsServiceJob(obj api.Object) bool {
 // WrittenClaims returns the claims to which a Compose service can write.
 func WrittenClaims(service api.Object) (names []string) {
 	spec := &TemplateOf(service).Spec
+	writable := podspec.WritableMounts(spec)
 	for _, v := range spec.Volumes {
-		if c := v.PersistentVolumeClaim; c != nil && !c.ReadOnly && podspec.MountsWritable(spec, v.Name) {
+		if c := v.PersistentVolumeClaim; c != nil && !c.ReadOnly && writable[v.Name] {
 			names = append(names, c.ClaimName)
 		}
 	}

@@ -221,8 +221,9 @@ func (m Maker) planDirectories(ctx context.Context, snap *store.Snapshot, p *Pla
 		for _, path := range podspec.DirectoriesOf(t.Annotations, &t.Spec) {
 			nodeOf[path] = t.Spec.NodeSelector[corev1.LabelHostname]
 		}
+		writable := podspec.WritableMounts(&t.Spec)
 		for _, v := range t.Spec.Volumes {
-			if v.NFS != nil && podspec.MountsWritable(&t.Spec, v.Name) {
+			if v.NFS != nil && writable[v.Name] {
 				p.leaveOut("volume "+v.Name, "it is on other storage")
 			}
 		}

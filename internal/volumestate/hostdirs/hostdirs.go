@@ -59,8 +59,9 @@ func Writes(s *corev1.PodSpec, dir string) bool {
 // Written returns the paths of the node in which a pod can keep data.
 func Written(s *corev1.PodSpec) []string {
 	var paths []string
+	writable := podspec.WritableMounts(s)
 	for _, v := range s.Volumes {
-		if v.HostPath == nil || !podspec.MountsWritable(s, v.Name) {
+		if v.HostPath == nil || !writable[v.Name] {
 			continue
 		}
 		if name := path.Clean(v.HostPath.Path); name != "/" && MayHaveData(name) {

@@ -10,6 +10,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -60,11 +61,8 @@ func (w Workload) Writes(t *corev1.PodTemplateSpec, ordinal int) (names []string
 
 // mountedWritable returns the names of the volumes to which a container can write.
 func mountedWritable(s *corev1.PodSpec) map[string]bool {
-	writable := map[string]bool{}
+	writable := podspec.WritableMounts(s)
 	for _, c := range slices.Concat(s.InitContainers, s.Containers) {
-		for _, m := range c.VolumeMounts {
-			writable[m.Name] = writable[m.Name] || !m.ReadOnly
-		}
 		for _, d := range c.VolumeDevices {
 			writable[d.Name] = true
 		}

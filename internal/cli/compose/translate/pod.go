@@ -212,8 +212,9 @@ func (p *pod) annotate() {
 }
 
 func (p *pod) backedUpVolumes() (volumes []string) {
+	writable := podspec.WritableMounts(p.spec)
 	for _, v := range p.spec.Volumes {
-		if v.HostPath != nil && slices.Contains(p.opts.BackedUp, v.HostPath.Path) && podspec.MountsWritable(p.spec, v.Name) {
+		if v.HostPath != nil && slices.Contains(p.opts.BackedUp, v.HostPath.Path) && writable[v.Name] {
 			volumes = append(volumes, v.Name)
 		}
 	}
