@@ -1,6 +1,7 @@
 package apiserver
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -93,7 +94,8 @@ func valid(r *admission.Request) error {
 	if err := invalid(r, r.Kind.ValidateWrite(r.Object, r.Old, r.Subresource)); err != nil || r.Old != nil {
 		return err
 	}
-	return checkName(r)
+	// Admission may have added entries, such as the pull secrets of a service account.
+	return cmp.Or(checkName(r), checkLengths(r))
 }
 
 // checkName limits the names of kinds for which Kubernetes accepts any bytes. Names get into the status and the alerts of all namespaces,

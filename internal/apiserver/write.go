@@ -154,6 +154,9 @@ func (s *storeWriter) prepare(
 	if restore != nil {
 		restore(obj)
 	}
+	if err := checkLengths(r); err != nil {
+		return nil, err
+	}
 	if err := patch.CheckValues(k, obj); err != nil {
 		return nil, err
 	}

@@ -1,0 +1,91 @@
+package apiserver
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/apiserver/admission"
+)
+
+// Loops that all namespaces share compare the lists of pods and Services with each other, so their cost grows with the square of
+// these limits. A limit applies to the sum of a field over the object, such as the ports of all containers.
+const (
+	maxEntries       = 5000 // more than the ports of a Compose project
+	maxCostlyEntries = 500
+)
+
+func entryLimit(path string) int {
+	switch path[strings.LastIndex(path, ".")+1:] {
+	case "containers", "initContainers", "ephemeralContainers", "volumes", "volumeClaimTemplates", "tolerations":
+		return maxCostlyEntries
+	}
+	return maxEntries
+}
+
+// checkLengths limits the lists and maps of pods, workloads and Services. A stored field that is too long may stay, but not grow.
+func checkLengths(r *admission.Request) error {
+	_, isPod := r.Object.(*corev1.Pod)
+	_, isService := r.Object.(*corev1.Service)
+	limited := isPod || isService || podspec.TemplateOf(r.Object) != nil
+	if !limited || r.Subresource == "status" {
+		return nil
+	}
+	total := 0
+	visitLengths(reflect.ValueOf(r.Object), make([]byte, 0, 256), func(_ []byte, n int) { total += n })
+	if total <= maxCostlyEntries { // spares ordinary writes the maps
+		return nil
+	}
+	lengths := lengthsByPath(r.Object)
+	before := lengthsByPath(r.Old)
+	var errs field.ErrorList
+	for _, path := range slices.Sorted(maps.Keys(lengths)) {
+		if lengths[path] > max(entryLimit(path), before[path]) {
+			const format = "has %d entries in all, and the limit is %d; remove some, or divide them among several objects"
+			errs = append(errs, field.Forbidden(field.NewPath(path), fmt.Sprintf(format, lengths[path], entryLimit(path))))
+		}
+	}
+	return invalid(r, errs)
+}
+
+// lengthsByPath has keys such as spec.containers[*].ports. obj may be nil.
+func lengthsByPath(obj api.Object) map[string]int {
+	lengths := map[string]int{}
+	visitLengths(reflect.ValueOf(obj), nil, func(path []byte, n int) { lengths[string(path[1:])] += n })
+	return lengths
+}
+
+// visitLengths visits the lists and maps in v. It skips metadata and status, to which controllers must always be able to add.
+func visitLengths(v reflect.Value, path []byte, visit func(path []byte, n int)) {
+	switch v.Kind() {
+	case reflect.Pointer:
+		visitLengths(v.Elem(), path, visit)
+	case reflect.Map:
+		visit(path, v.Len())
+	case reflect.Slice:
+		visit(path, v.Len())
+		for i := range v.Len() {
+			visitLengths(v.Index(i), append(path, "[*]"...), visit)
+		}
+	case reflect.Struct:
+		for i := range v.NumField() {
+			if !v.Field(i).CanInterface() || v.Field(i).IsZero() {
+				continue
+			}
+			switch name, _, _ := strings.Cut(v.Type().Field(i).Tag.Get("json"), ","); name {
+			case "metadata", "status":
+			case "": // embedded
+				visitLengths(v.Field(i), path, visit)
+			default:
+				visitLengths(v.Field(i), append(append(path, '.'), name...), visit)
+			}
+		}
+	}
+}

@@ -1,0 +1,74 @@
+package apiserver_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	appsv1 "k8s.io/api/apps/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+func TestLongListsAreRefused(t *testing.T) {
+	list := func(n int, format string) string {
+		var entries []string
+		for i := range n {
+			entries = append(entries, fmt.Sprintf(format, i+1))
+		}
+		return "[" + strings.Join(entries, ", ") + "]"
+	}
+	c := local(t)
+	c.must(c.create("serviceaccounts", "demo", "{metadata: {name: many}, imagePullSecrets: "+list(5001, "{name: s%d}")+"}"))
+	const container = "{name: c%d, image: a}"
+	for i, tt := range []struct{ name, resource, spec, want string }{
+		{"at the limit", "pods", "containers: " + list(500, container), ""},
+		{"containers", "pods", "containers: " + list(501, container), "spec.containers: Forbidden: has 501 entries"},
+		{"all ports of a Compose project", "pods",
+			"containers: [{name: a, image: a, ports: " + list(4096, "{containerPort: %d}") + "}]", ""},
+		{"the sum of several lists", "pods", "containers: " + list(2, "{name: c%d, image: a, env: "+list(2501, "{name: e%d}")+"}"),
+			"spec.containers[*].env: Forbidden: has 5002 entries"},
+		{"entries from admission", "pods", "serviceAccountName: many, containers: " + list(1, container),
+			"spec.imagePullSecrets: Forbidden"},
+		{"a template", "jobs.batch", "template: {spec: {tolerations: " + list(501, "{key: k%d}") + "}}",
+			"spec.template.spec.tolerations: Forbidden"},
+		{"a Service", "services", "ports: " + list(5001, "{name: p%[1]d, port: %[1]d}"), "spec.ports: Forbidden"},
+	} {
+		_, err := c.create(tt.resource, "demo", fmt.Sprintf("{metadata: {name: o%d}, spec: {%s}}", i, tt.spec))
+		if (err == nil) != (tt.want == "") || !strings.Contains(fmt.Sprint(err), tt.want) {
+			t.Errorf("%s: got %.300v, want %q", tt.name, err, tt.want)
+		}
+	}
+}
+
+func TestStoredLongListsMayStayButNotGrow(t *testing.T) {
+	const resource = "deployments.apps"
+	c := local(t)
+	created := c.must(c.create(resource, "demo", aDeployment)).(*appsv1.Deployment)
+	withArgs := func(n int) *appsv1.Deployment {
+		d := created.DeepCopy()
+		d.ResourceVersion = ""
+		d.Spec.Template.Spec.Containers[0].Args = slices.Repeat([]string{"a"}, n)
+		return d
+	}
+	k, _ := c.codec.Kinds().ByKey(resource)
+	r, err := k.Record(withArgs(6000))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = c.store.Commit(t.Context(), store.Command{Changes: []store.Change{{Op: store.Put, Key: r.Key, Record: r}}})
+	wants(t, err, nil, "")
+
+	_, err = c.update(resource, withArgs(6001), "")
+	wants(t, err, apierr.ErrInvalid, `Deployment.apps "web" is invalid: spec.template.spec.containers[*].args: Forbidden`)
+	for _, n := range []int{6000, 5999} {
+		d := withArgs(n)
+		d.Spec.Paused = true
+		c.must(c.update(resource, d, ""))
+	}
+	_, err = c.delete(resource, "demo", "web", policy(metav1.DeletePropagationForeground))
+	wants(t, err, nil, "")
+}
