@@ -60,8 +60,9 @@ func resolvePeers(s *store.Snapshot, p *networkingv1.NetworkPolicy) *networkingv
 			out.Spec.Ingress = append(out.Spec.Ingress, resolved)
 		}
 	}
+	named := portsByPod{}
 	for _, r := range p.Spec.Egress {
-		for resolved := range egress(s, p.Namespace, r) {
+		for resolved := range egress(s, named, p.Namespace, r) {
 			size += resolved.Size()
 			if size > maxPolicyBytes {
 				return omit(tooLarge, maxPolicyBytes>>20)
@@ -142,9 +143,14 @@ func blocks(addresses map[string]bool) []networkingv1.NetworkPolicyPeer {
 	return out
 }
 
+// portsByPod caches named ports, so that a policy decodes each pod once.
+type portsByPod map[api.Key]podspec.NamedPorts
+
 // egress resolves an egress rule. A named port can have a different number in each pod, so each number gets its own
 // rule, with the pods that use that number.
-func egress(s *store.Snapshot, namespace string, r networkingv1.NetworkPolicyEgressRule) iter.Seq[networkingv1.NetworkPolicyEgressRule] {
+func egress(
+	s *store.Snapshot, named portsByPod, namespace string, r networkingv1.NetworkPolicyEgressRule,
+) iter.Seq[networkingv1.NetworkPolicyEgressRule] {
 	return func(yield func(networkingv1.NetworkPolicyEgressRule) bool) {
 		if numbered := slices.DeleteFunc(slices.Clone(r.Ports), byName); len(numbered) > 0 || len(r.Ports) == 0 {
 			peers, ok := peerAddresses(s, namespace, r.To)
@@ -156,7 +162,7 @@ func egress(s *store.Snapshot, namespace string, r networkingv1.NetworkPolicyEgr
 			if !byName(port) {
 				continue
 			}
-			by := addressesByNumber(s, namespace, r.To, port)
+			by := addressesByNumber(s, named, namespace, r.To, port)
 			for _, n := range slices.Sorted(maps.Keys(by)) {
 				ports := []networkingv1.NetworkPolicyPort{{Protocol: port.Protocol, Port: ptr.To(intstr.FromInt32(n))}}
 				if !yield(networkingv1.NetworkPolicyEgressRule{Ports: ports, To: blocks(by[n])}) {
@@ -169,7 +175,7 @@ func egress(s *store.Snapshot, namespace string, r networkingv1.NetworkPolicyEgr
 
 // addressesByNumber returns the addresses of the peers that have a named port, by the port's number.
 func addressesByNumber(
-	s *store.Snapshot, namespace string, to []networkingv1.NetworkPolicyPeer, port networkingv1.NetworkPolicyPort,
+	s *store.Snapshot, named portsByPod, namespace string, to []networkingv1.NetworkPolicyPeer, port networkingv1.NetworkPolicyPort,
 ) map[int32]map[string]bool {
 	by := map[int32]map[string]bool{}
 	if len(to) == 0 {
@@ -180,11 +186,14 @@ func addressesByNumber(
 			continue // only pods have named ports
 		}
 		for rec := range peerPods(s, namespace, peer) {
-			pod, err := store.Decode[*corev1.Pod](s, rec)
-			if err != nil {
-				continue
+			if named[rec.Key] == nil {
+				pod, err := store.Decode[*corev1.Pod](s, rec)
+				if err != nil {
+					continue
+				}
+				named[rec.Key] = podspec.NamedPortsOf(&pod.Spec)
 			}
-			for _, n := range podspec.PortNumbers(&pod.Spec, port.Port.StrVal, ptr.Deref(port.Protocol, corev1.ProtocolTCP)) {
+			for _, n := range named[rec.Key].Numbers(port.Port.StrVal, ptr.Deref(port.Protocol, corev1.ProtocolTCP)) {
 				if by[n] == nil {
 					by[n] = map[string]bool{}
 				}

@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -165,5 +167,33 @@ func TestMessagesAreBounded(t *testing.T) {
 	}
 	if count != len(d.put)+len(d.remove) {
 		t.Errorf("the messages have %d changes", count)
+	}
+}
+
+func TestNamedPortsAreCheapToResolve(t *testing.T) {
+	c := newTracked(t)
+	c.put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "a"}})
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "p"},
+		Spec: corev1.PodSpec{NodeName: "n1"}, Status: corev1.PodStatus{PodIP: "10.244.0.2"}}
+	for i := range int32(500) {
+		port := corev1.ContainerPort{Name: "p0", Protocol: corev1.ProtocolTCP, ContainerPort: i + 1}
+		pod.Spec.Containers = append(pod.Spec.Containers, corev1.Container{Ports: []corev1.ContainerPort{port}})
+	}
+	c.put(pod)
+	p := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "named"}}
+	for i := range maxSelectors {
+		ports := []networkingv1.NetworkPolicyPort{{Port: new(intstr.FromString(fmt.Sprint("p", i)))}}
+		p.Spec.Egress = append(p.Spec.Egress, networkingv1.NetworkPolicyEgressRule{Ports: ports})
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	obj, err := assignment.Decode(c.tracker.messages(1, false, c.put(p))[0].GetPut()[0].GetObject())
+	runtime.ReadMemStats(&after)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rules := len(obj.(*networkingv1.NetworkPolicy).Spec.Egress)
+	if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib > 50 || rules != 16 {
+		t.Errorf("the policy takes %d MiB of allocations and has %d rules, want at most 50 and 16", mib, rules)
 	}
 }

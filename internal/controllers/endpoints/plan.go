@@ -100,9 +100,13 @@ func portKeys(ports []discoveryv1.EndpointPort) []string {
 // ports that the pod lacks.
 func portsOf(svc *corev1.Service, p *corev1.Pod) []discoveryv1.EndpointPort {
 	var out []discoveryv1.EndpointPort
+	var named podspec.NamedPorts
 	for i := range svc.Spec.Ports {
 		sp := &svc.Spec.Ports[i]
-		number, ok := target(sp, p)
+		if named == nil && sp.TargetPort.Type == intstr.String {
+			named = podspec.NamedPortsOf(&p.Spec)
+		}
+		number, ok := target(sp, named)
 		if !ok {
 			continue
 		}
@@ -114,10 +118,10 @@ func portsOf(svc *corev1.Service, p *corev1.Pod) []discoveryv1.EndpointPort {
 }
 
 // target returns the pod's port number for a port of a Service.
-func target(sp *corev1.ServicePort, p *corev1.Pod) (int32, bool) {
+func target(sp *corev1.ServicePort, named podspec.NamedPorts) (int32, bool) {
 	switch {
 	case sp.TargetPort.Type == intstr.String:
-		if numbers := podspec.PortNumbers(&p.Spec, sp.TargetPort.StrVal, sp.Protocol); len(numbers) > 0 {
+		if numbers := named.Numbers(sp.TargetPort.StrVal, sp.Protocol); len(numbers) > 0 {
 			return numbers[0], true
 		}
 		return 0, false

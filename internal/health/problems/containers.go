@@ -19,10 +19,19 @@ import (
 
 // failingContainers returns a finding for each reason for which containers cannot start or keep ending.
 func (t troubledPod) failingContainers() []*Finding {
+	const maxFailing = 10 // each diagnosis may read the entire pod and all its ConfigMaps and Secrets
 	var found []*Finding
+	failing := 0
 	for _, c := range containerStatuses(t.pod) {
+		if failing == maxFailing {
+			break
+		}
 		f := t.failingContainer(c)
-		if f == nil || slices.ContainsFunc(found, func(other *Finding) bool { return other.Reason == f.Reason }) {
+		if f == nil {
+			continue
+		}
+		failing++
+		if slices.ContainsFunc(found, func(other *Finding) bool { return other.Reason == f.Reason }) {
 			continue
 		}
 		f.container = c.Name

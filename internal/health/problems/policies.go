@@ -26,11 +26,8 @@ import (
 type flow struct {
 	from, to *corev1.Pod
 	port     int32
-	named    namedPorts // of the pod to
+	named    podspec.NamedPorts // of the pod to
 }
-
-// namedPorts has the sorted numbers of a pod's TCP ports by name.
-type namedPorts map[string][]int32
 
 // obstacle is a policy that isolates one end of a flow, while no policy allows the flow. The zero value means no obstacle.
 type obstacle struct {
@@ -52,7 +49,7 @@ type policyCheck struct {
 	pods      answers[string, []*corev1.Pod]
 	selectors answers[*metav1.LabelSelector, labels.Selector]
 	obstacles answers[podPort, obstacle]
-	ports     answers[*corev1.Pod, namedPorts]
+	ports     answers[*corev1.Pod, podspec.NamedPorts]
 	sizes     answers[*networkingv1.NetworkPolicy, int]
 	source    string         // the namespace of the current route
 	work      map[string]int // by source, the bytes of the policies that were applied
@@ -139,7 +136,7 @@ func (c *policyCheck) podsWith(namespace string, set labels.Set) []*corev1.Pod {
 // obstacleTo returns the first obstacle between any pod of ingressd and any pod of a Service.
 func (c *policyCheck) obstacleTo(to ingresses.Connection) obstacle {
 	for _, pod := range c.podsWith(to.Service.Namespace, to.Service.Spec.Selector) {
-		for _, port := range c.namedPortsOf(pod).numbers(to.Port) {
+		for _, port := range tcpNumbers(c.namedPortsOf(pod), to.Port) {
 			if c.work[c.source] > maxPolicyWork {
 				return obstacle{}
 			}
@@ -237,31 +234,17 @@ func (f flow) hasPortIn(ports []networkingv1.NetworkPolicyPort) bool {
 		case p.EndPort != nil:
 			return p.Port.IntVal <= f.port && f.port <= *p.EndPort
 		}
-		_, found := slices.BinarySearch(f.named.numbers(*p.Port), f.port)
-		return found
+		return slices.Contains(tcpNumbers(f.named, *p.Port), f.port)
 	})
 }
 
-func (c *policyCheck) namedPortsOf(pod *corev1.Pod) namedPorts {
-	return c.ports.get(pod, func() namedPorts {
-		named := namedPorts{}
-		for _, container := range podspec.LongRunning(&pod.Spec) {
-			for _, p := range container.Ports {
-				if p.Protocol == corev1.ProtocolTCP {
-					named[p.Name] = append(named[p.Name], p.ContainerPort)
-				}
-			}
-		}
-		for _, numbers := range named {
-			slices.Sort(numbers)
-		}
-		return named
-	})
+func (c *policyCheck) namedPortsOf(pod *corev1.Pod) podspec.NamedPorts {
+	return c.ports.get(pod, func() podspec.NamedPorts { return podspec.NamedPortsOf(&pod.Spec) })
 }
 
-func (n namedPorts) numbers(port intstr.IntOrString) []int32 {
+func tcpNumbers(named podspec.NamedPorts, port intstr.IntOrString) []int32 {
 	if port.Type == intstr.String {
-		return n[port.StrVal]
+		return named.Numbers(port.StrVal, corev1.ProtocolTCP)
 	}
 	return []int32{port.IntVal}
 }

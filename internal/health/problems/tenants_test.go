@@ -184,6 +184,13 @@ func TestManyReferencesDelayNoSearch(t *testing.T) {
 	}
 }
 
+func withIngressd() patch {
+	return patchOf(`{home: {kind: Namespace, metadata: {name: wherry-ingress}},
+		proxy: {kind: Pod, metadata: {name: proxy, namespace: wherry-ingress, labels: {app.kubernetes.io/name: ingressd}},
+			spec: {nodeName: n1}, status: {phase: Running, podIP: 10.244.0.9, conditions: [{type: Ready, status: "True"}]}},
+		service: {spec: {ports: [{port: 80, targetPort: 8080, protocol: TCP}]}}}`)
+}
+
 func TestNamedPortsDelayNoSearch(t *testing.T) {
 	const n = 1000
 	var containers, ports []any
@@ -191,14 +198,10 @@ func TestNamedPortsDelayNoSearch(t *testing.T) {
 		containers = append(containers, patch{"name": fmt.Sprint("c", i)})
 		ports = append(ports, patch{"port": fmt.Sprint("p", i)})
 	}
-	cluster := patchOf(`{home: {kind: Namespace, metadata: {name: wherry-ingress}},
-		proxy: {kind: Pod, metadata: {name: proxy, namespace: wherry-ingress, labels: {app.kubernetes.io/name: ingressd}},
-			spec: {nodeName: n1}, status: {phase: Running, podIP: 10.244.0.9, conditions: [{type: Ready, status: "True"}]}},
-		service: {spec: {ports: [{port: 80, targetPort: 8080, protocol: TCP}]}}}`)
 	var before, after runtime.MemStats
 	broken(t) // loads the kinds
 	runtime.ReadMemStats(&before)
-	r := broken(t, cluster, patch{
+	r := broken(t, withIngressd(), patch{
 		"pod": patch{"spec": patch{"containers": containers}, "status": patch{"podIP": "10.244.0.2"}},
 		"policy": patch{"kind": "NetworkPolicy", "metadata": patch{"name": "p"},
 			"spec": patch{"policyTypes": []any{"Ingress"}, "ingress": []any{patch{"ports": ports}}}},
@@ -209,5 +212,59 @@ func TestNamedPortsDelayNoSearch(t *testing.T) {
 	}
 	if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib > 100 {
 		t.Errorf("%d named ports and containers take %d MiB of allocations, want at most 100", n, mib)
+	}
+}
+
+func TestLargePoliciesEndOnlyTheirNamespacesCheck(t *testing.T) {
+	closed := patchOf(`{pod: {metadata: {labels: {closed: x}}, status: {podIP: 10.244.0.2}},
+		policy: {kind: NetworkPolicy, metadata: {name: p}, spec: {podSelector: {matchLabels: {closed: x}}, policyTypes: [Ingress]}}}`)
+	cluster := merged(merged(healthy(), withIngressd()), closed).(patch)
+	for _, name := range []string{"pod", "policy", "service", "slice", "ingress"} {
+		cluster["zoo "+name] = merged(cluster[name], patchOf(`{metadata: {namespace: zoo, ownerReferences: null}}`))
+	}
+	zoo := patchOf(`{zoo: {kind: Namespace, metadata: {name: zoo}}, zoo ingress: {spec: {rules: [{host: zoo.example.com,
+		http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}}`)
+	cluster["large"] = patchOf(`{kind: NetworkPolicy, metadata: {name: large},
+		spec: {podSelector: {matchLabels: {a: ` + strings.Repeat("x", maxPolicyWork/200) + `}}}}`)
+	for _, tt := range []struct {
+		open int // pods that are checked before the closed pod
+		want []string
+	}{{190, []string{"shop", "zoo"}}, {210, []string{"zoo"}}} {
+		open := patch{}
+		for i := range tt.open {
+			name := fmt.Sprint("a", i)
+			open[name] = patchOf(`{kind: Pod, metadata: {name: ` + name + `, labels: {app: web}}, spec: {nodeName: n1},
+				status: {phase: Running, podIP: 10.244.0.3, conditions: [{type: Ready, status: "True"}]}}`)
+		}
+		var got []string
+		for _, f := range broken(t, cluster, zoo, open).Findings {
+			if f.Reason == "BlockedByPolicy" {
+				got = append(got, f.Namespace)
+			}
+		}
+		slices.Sort(got)
+		if !slices.Equal(got, tt.want) {
+			t.Errorf("with %d open pods, the policies of %q are reported, want %q", tt.open, got, tt.want)
+		}
+	}
+}
+
+func TestFailingContainersDelayNoSearch(t *testing.T) {
+	env := slices.Repeat([]any{patchOf(`{valueFrom: {secretKeyRef: {name: login, key: user}}}`)}, 10)
+	var containers, statuses []any
+	for i := range 500 {
+		name := fmt.Sprint("c", i)
+		containers = append(containers, patch{"name": name, "env": env})
+		statuses = append(statuses, patch{"name": name, "state": patch{"waiting": patch{"reason": "CreateContainerConfigError"}}})
+	}
+	var before, after runtime.MemStats
+	broken(t) // loads the kinds
+	runtime.ReadMemStats(&before)
+	broken(t, cases()["container without its Secret"], patch{
+		"pod": patch{"spec": patch{"containers": containers}, "status": patch{"containerStatuses": statuses}},
+	})
+	runtime.ReadMemStats(&after)
+	if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib > 200 {
+		t.Errorf("500 failing containers take %d MiB of allocations, want at most 200", mib)
 	}
 }

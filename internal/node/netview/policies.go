@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -19,7 +20,7 @@ import (
 
 // selected is a pod of the node with an address of its own.
 type selected struct {
-	pod     *corev1.Pod
+	ports   func() podspec.NamedPorts
 	address netip.Addr
 }
 
@@ -38,8 +39,9 @@ func (v *View) Policies(addresses map[string][]netip.Addr) netpolicy.Config {
 		var applies []selected
 		for _, pod := range v.pods {
 			if pod.Namespace == p.Namespace && selector.Matches(labels.Set(pod.Labels)) {
+				ports := sync.OnceValue(func() podspec.NamedPorts { return podspec.NamedPortsOf(&pod.Spec) })
 				for _, a := range addresses[string(pod.UID)] {
-					applies = append(applies, selected{pod, a})
+					applies = append(applies, selected{ports, a})
 				}
 			}
 		}
@@ -134,7 +136,7 @@ func policyRule(peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.Net
 		case p.Port.Type == intstr.String:
 			port.Named = []netip.AddrPort{}
 			for _, s := range applies {
-				for _, n := range podspec.PortNumbers(&s.pod.Spec, p.Port.StrVal, proto) {
+				for _, n := range s.ports().Numbers(p.Port.StrVal, proto) {
 					port.Named = append(port.Named, netip.AddrPortFrom(s.address, uint16(n)))
 				}
 			}

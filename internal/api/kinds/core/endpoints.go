@@ -64,21 +64,24 @@ func endpointList(subsets []corev1.EndpointSubset) string {
 		return api.CellNone
 	}
 	var all []string
+	total := 0
 	for i := range subsets {
 		s := &subsets[i]
-		for _, a := range s.Addresses {
+		total += len(s.Addresses) * max(len(s.Ports), 1)
+		addresses := s.Addresses[:min(len(s.Addresses), maxShown)]
+		for _, a := range addresses {
 			if len(s.Ports) == 0 {
 				all = append(all, a.IP)
 			}
 		}
-		for _, p := range s.Ports {
-			for _, a := range s.Addresses {
+		for _, p := range s.Ports[:min(len(s.Ports), maxShown)] {
+			for _, a := range addresses {
 				all = append(all, net.JoinHostPort(a.IP, strconv.Itoa(int(p.Port))))
 			}
 		}
 	}
-	if len(all) > maxShown {
-		return fmt.Sprintf("%s + %d more...", strings.Join(all[:maxShown], ","), len(all)-maxShown)
+	if total > maxShown {
+		return fmt.Sprintf("%s + %d more...", strings.Join(all[:maxShown], ","), total-maxShown)
 	}
 	return strings.Join(all, ",")
 }
