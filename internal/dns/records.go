@@ -40,7 +40,7 @@ type service struct {
 type host struct {
 	name      string
 	addresses packed
-	ports     []Port // nil unless the service is headless
+	ports     [][]Port // of each endpoint, shared with other hosts; nil unless the service is headless
 }
 
 func emptyRecords() *Records {
@@ -158,7 +158,8 @@ func compile(s Service) *service {
 	}
 	var all []netip.Addr
 	addresses := map[string][]netip.Addr{}
-	ports := map[string][]Port{}
+	ports := map[string][][]Port{}
+	var given, lowered []Port
 	for _, ep := range s.Endpoints {
 		published := ep.Ready || s.PublishNotReady
 		if !published || !ep.Address.IsValid() {
@@ -170,7 +171,12 @@ func compile(s Service) *service {
 				name = dashed(ep.Address.Unmap())
 			}
 			all = append(all, ep.Address)
-			ports[name] = append(ports[name], lowerPorts(ep.Ports)...)
+			// The endpoints of a slice follow each other, and may have thousands of ports in common.
+			if !slices.Equal(ep.Ports, given) {
+				given = ep.Ports
+				lowered = lowerPorts(given)
+			}
+			ports[name] = append(ports[name], lowered)
 		}
 		addresses[name] = append(addresses[name], ep.Address)
 	}
@@ -178,7 +184,7 @@ func compile(s Service) *service {
 	delete(addresses, "")
 	c.hosts = make([]host, 0, len(addresses))
 	for _, name := range slices.Sorted(maps.Keys(addresses)) {
-		c.hosts = append(c.hosts, host{name, pack(addresses[name]), unique(ports[name])})
+		c.hosts = append(c.hosts, host{name, pack(addresses[name]), ports[name]})
 	}
 	if s.Headless {
 		c.headless = true

@@ -20,9 +20,12 @@ import (
 // Bounds on one server.
 const (
 	maxTTL      = time.Hour
-	maxUDP      = 4096 // largest message accepted or sent over UDP
+	maxUDP      = 4096 // largest answer accepted or sent over UDP
 	ednsUDP     = 1232 // size that this server advertises
 	maxTCPConns = 512
+	// maxQuery is how much of a query is unpacked; the longest question needs about half. The compressed names in other records can
+	// take 500 times their size in memory.
+	maxQuery = 512
 )
 
 // The defaults of Config.
@@ -178,8 +181,13 @@ func (s *Server) Run(ctx context.Context) error {
 // transports returns the servers for the two sockets of an address.
 func transports(udp net.PacketConn, tcp net.Listener, handler func(tcp bool) dns.HandlerFunc) []*dns.Server {
 	return []*dns.Server{
-		{PacketConn: udp, Handler: handler(false), UDPSize: maxUDP},
-		{Listener: timedListener{tcp}, Handler: handler(true), IdleTimeout: func() time.Duration { return 10 * time.Second }},
+		{PacketConn: udp, Handler: handler(false), UDPSize: maxQuery},
+		{
+			Listener:       timedListener{tcp},
+			Handler:        handler(true),
+			IdleTimeout:    func() time.Duration { return 10 * time.Second },
+			DecorateReader: func(r dns.Reader) dns.Reader { return queryReader{r} },
+		},
 	}
 }
 

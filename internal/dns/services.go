@@ -8,6 +8,9 @@ import (
 	"github.com/miekg/dns"
 )
 
+// maxSRV is more SRV records than fit into a message, so an answer that stops there is marked as truncated.
+const maxSRV = dns.MaxMsgSize / 28
+
 // services answers names below svc. rest holds the namespace, the service name and any labels
 // before it.
 func (z *zone) services(rest []string) result {
@@ -103,10 +106,8 @@ func (z *zone) srv(s *service, want func(Port) bool) result {
 	}
 	if !s.headless {
 		target := s.below() + "." + z.domain
-		for _, p := range s.ports {
-			if want(p) {
-				add(target, p)
-			}
+		for _, p := range selectPorts(want, maxSRV, s.ports) {
+			add(target, p)
 		}
 		out.extra = z.glue(target, s.addresses.unpack())
 	} else {
@@ -124,22 +125,38 @@ func (z *zone) srv(s *service, want func(Port) bool) result {
 func (z *zone) hostPorts(s *service, want func(Port) bool, add func(string, Port), out *result) {
 	for _, h := range s.hosts {
 		target := h.name + "." + s.below() + "." + z.domain
-		for _, p := range h.ports {
-			if want(p) {
-				add(target, p)
-			}
+		ports := selectPorts(want, maxSRV-len(out.answer), h.ports...)
+		for _, p := range ports {
+			add(target, p)
 		}
-		if slices.ContainsFunc(h.ports, want) {
+		if len(ports) > 0 {
 			out.extra = append(out.extra, z.glue(target, h.addresses.unpack())...)
 		}
 	}
+}
+
+// selectPorts returns up to limit different ports that want accepts.
+func selectPorts(want func(Port) bool, limit int, lists ...[]Port) (out []Port) {
+	seen := map[Port]bool{}
+	for _, list := range lists {
+		for _, p := range list {
+			if len(out) == limit {
+				return out
+			}
+			if want(p) && !seen[p] {
+				seen[p] = true
+				out = append(out, p)
+			}
+		}
+	}
+	return out
 }
 
 // has reports whether want accepts a port of the service or, if it is headless, of one of its
 // endpoints.
 func (s *service) has(want func(Port) bool) bool {
 	return slices.ContainsFunc(s.ports, want) ||
-		slices.ContainsFunc(s.hosts, func(h host) bool { return slices.ContainsFunc(h.ports, want) })
+		slices.ContainsFunc(s.hosts, func(h host) bool { return len(selectPorts(want, 1, h.ports...)) > 0 })
 }
 
 // external answers a service of type ExternalName.

@@ -3,6 +3,8 @@ package dns
 import (
 	"net"
 	"time"
+
+	"github.com/miekg/dns"
 )
 
 // writeTimeout is how long an answer waits for a client that has left a whole buffer of earlier answers unread.
@@ -33,4 +35,13 @@ func (c timedConn) Write(b []byte) (int, error) {
 		c.Close()
 	}
 	return n, err
+}
+
+// queryReader cuts a query to maxQuery bytes, as the kernel does with a datagram.
+type queryReader struct{ dns.Reader }
+
+// ReadTCP implements dns.Reader.
+func (r queryReader) ReadTCP(conn net.Conn, timeout time.Duration) ([]byte, error) {
+	msg, err := r.Reader.ReadTCP(conn, timeout)
+	return msg[:min(len(msg), maxQuery)], err
 }
