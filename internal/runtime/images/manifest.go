@@ -1,6 +1,7 @@
 package images
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -31,10 +32,20 @@ const (
 // Limits for images.
 const (
 	maxDocument = 8 << 20 // a manifest, config or archive index, in bytes
+	maxCommas   = 1 << 16 // in a document
+	maxRecord   = 1 << 20 // bytes that the index holds of an image's documents
 	maxLayers   = 127
 	maxVolumes  = 127 // each is a mount
 	maxIndexes  = 3   // one inside the other
 )
+
+// parseDocument decodes a manifest, index or config. It limits their lists, in which two bytes can take a hundred in memory.
+func parseDocument(raw []byte, into any) error {
+	if bytes.Count(raw, []byte{','}) > maxCommas {
+		return fmt.Errorf("the document has more than %d fields and list elements", maxCommas)
+	}
+	return json.Unmarshal(raw, into)
+}
 
 // descriptor identifies a blob.
 type descriptor struct {
@@ -143,7 +154,7 @@ var errObsoleteFormat = errors.New("image has Docker's obsolete format (schema 1
 // follow returns this platform's entry of an index, or the config of a manifest.
 func (p platform) follow(raw []byte) (next descriptor, isIndex bool, err error) {
 	var m manifest
-	if err := json.Unmarshal(raw, &m); err != nil {
+	if err := parseDocument(raw, &m); err != nil {
 		return next, false, fmt.Errorf("parse manifest: %w", err)
 	}
 	next = m.Config
@@ -171,14 +182,14 @@ func (p platform) follow(raw []byte) (next descriptor, isIndex bool, err error) 
 // wanted platform. An empty wantArch accepts any architecture.
 func newBundle(manifestRaw, configRaw []byte, wantOS, wantArch string) (*bundle, error) {
 	b := &bundle{manifestRaw: manifestRaw, configRaw: configRaw, manifestDigest: digestOf(manifestRaw)}
-	if err := json.Unmarshal(manifestRaw, &b.manifest); err != nil {
+	if err := parseDocument(manifestRaw, &b.manifest); err != nil {
 		return nil, fmt.Errorf("parse manifest: %w", err)
 	}
 	b.mediaType = cmp.Or(b.manifest.MediaType, typeManifest)
 	if got := digestOf(configRaw); got != b.manifest.Config.Digest {
 		return nil, fmt.Errorf("config has digest %s, but the manifest names %s", got, b.manifest.Config.Digest)
 	}
-	if err := json.Unmarshal(configRaw, &b.config); err != nil {
+	if err := parseDocument(configRaw, &b.config); err != nil {
 		return nil, fmt.Errorf("parse config: %w", err)
 	}
 	return b, b.check(wantOS, wantArch)
@@ -216,7 +227,16 @@ func (b *bundle) check(wantOS, wantArch string) error {
 			return fmt.Errorf("layer %d: size %d", i, l.Size)
 		}
 	}
-	return nil
+	return b.checkRecordSize()
+}
+
+// checkRecordSize limits the parts of the documents that go into the index, which is always in memory.
+func (b *bundle) checkRecordSize() error {
+	parts, err := json.Marshal([]any{b.config.Config, b.mediaType, b.manifest.Layers})
+	if len(parts) > maxRecord {
+		return fmt.Errorf("the image's labels, variables and other settings have %d bytes; the maximum is %d", len(parts), maxRecord)
+	}
+	return err
 }
 
 // chains returns the chain IDs of the layers, bottom first.

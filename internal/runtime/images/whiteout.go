@@ -23,7 +23,7 @@ const (
 	opaqueXattr    = "trusted.overlay.opaque"
 )
 
-// maxNames limits the memory for the names of a layer's directories and whiteouts, in bytes.
+// maxNames limits the memory for the names and headers of a layer's entries, in bytes.
 const maxNames = 128 << 20
 
 // unpacker observes how a layer is unpacked into root. It converts whiteouts to overlayfs' format
@@ -49,7 +49,7 @@ func (u *unpacker) filter(h *tar.Header) error {
 	if len(h.Name) > unix.PathMax {
 		return fmt.Errorf("the name %.100q has more than %d bytes", h.Name, unix.PathMax)
 	} else if u.names > maxNames {
-		return errors.New("the layer has too many directories and whiteouts: split it into several layers")
+		return errors.New("the layer has too many entries: split it into several layers")
 	}
 	for k := range h.PAXRecords {
 		name := strings.TrimPrefix(k, "SCHILY.xattr.")
@@ -60,6 +60,7 @@ func (u *unpacker) filter(h *tar.Header) error {
 	name := strings.TrimPrefix(path.Clean("/"+h.Name), "/")
 	if h.Typeflag == tar.TypeDir {
 		u.listed[name] = true
+		u.detach(h)
 		u.charge(h.Name)
 	}
 	for dir := path.Dir(name); dir != "." && dir != "/" && !u.passed[dir]; dir = path.Dir(dir) {
@@ -67,6 +68,28 @@ func (u *unpacker) filter(h *tar.Header) error {
 		u.charge(h.Name)
 	}
 	return nil
+}
+
+// detach copies and counts the header of a directory, which archive.Apply holds until the layer ends. Any string of the original
+// may be a part of a megabyte of PAX records, and would keep them all in memory.
+func (u *unpacker) detach(h *tar.Header) {
+	const headerSize = 256
+	u.names += headerSize
+	records := map[string]string{}
+	for k, v := range h.PAXRecords {
+		records[strings.Clone(k)] = strings.Clone(v)
+		u.charge(k + v)
+	}
+	*h = tar.Header{
+		Typeflag:   h.Typeflag,
+		Name:       strings.Clone(h.Name),
+		Mode:       h.Mode,
+		Uid:        h.Uid,
+		Gid:        h.Gid,
+		ModTime:    h.ModTime,
+		AccessTime: h.AccessTime,
+		PAXRecords: records,
+	}
 }
 
 // whiteout marks opaque directories and records other whiteouts for finish. It reports whether the
@@ -80,6 +103,7 @@ func (u *unpacker) whiteout(_ *tar.Header, p string) (bool, error) {
 	case strings.HasPrefix(base, whiteoutMeta):
 		return false, nil // aufs metadata
 	case !strings.HasPrefix(base, whiteoutPrefix):
+		u.charge(p) // archive.Apply holds the path
 		return true, nil
 	}
 	name := base[len(whiteoutPrefix):]

@@ -1,0 +1,38 @@
+package images
+
+import (
+	"archive/tar"
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestDocumentsAreLimited(t *testing.T) {
+	digest := digestOf(nil)
+	for _, tt := range []struct{ name, config, layers, want string }{
+		{"many layers", "", strings.Repeat(",{}", 70_000), "list elements"},
+		{"many variables", `"Env":[""` + strings.Repeat(`,""`, 70_000) + "]", "", "list elements"},
+		{"a label that grows in the index", `"Labels":{"a":"` + strings.Repeat("<", 200_000) + `"}`, "", "labels"},
+	} {
+		config := fmt.Appendf(nil, `{"os":"linux","config":{%s},"rootfs":{"diff_ids":[%q]}}`, tt.config, digest)
+		raw := fmt.Appendf(nil, `{"config":{"digest":%q},"layers":[{"digest":%q}%s]}`, digestOf(config), digest, tt.layers)
+		if _, err := newBundle(raw, config, "linux", ""); err == nil || !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("%s: got %v, want an error about %s", tt.name, err, tt.want)
+		}
+	}
+}
+
+// TestRetainedHeadersAreLimited: archive.Apply holds the header of each directory, and the path of each file, until the layer ends.
+func TestRetainedHeadersAreLimited(t *testing.T) {
+	long := strings.Repeat("x", 2000)
+	u := newUnpacker("/layer")
+	must(0, u.filter(&tar.Header{Typeflag: tar.TypeDir, Name: "d", PAXRecords: map[string]string{"comment": long}}))(t)
+	if u.names < len(long) {
+		t.Errorf("a directory with a record of %d bytes counts as %d", len(long), u.names)
+	}
+	u = newUnpacker("/layer")
+	must(u.whiteout(nil, "/layer/"+long))(t)
+	if u.names < len(long) {
+		t.Errorf("a file with a name of %d bytes counts as %d", len(long), u.names)
+	}
+}
