@@ -78,6 +78,16 @@ func (s *state) pullers() []*container {
 	return all
 }
 
+// pulls returns the number of pulls in progress.
+func (s *state) pulls() (n int) {
+	for _, c := range s.pullers() {
+		if c.pulling {
+			n++
+		}
+	}
+	return n
+}
+
 // nextPull returns the first of c and its image volumes that has no image yet. If all have their images, it
 // returns c.
 func (c *container) nextPull() *container {

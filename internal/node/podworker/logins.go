@@ -29,9 +29,13 @@ func loginVersions(cluster Cluster, pod *corev1.Pod) string {
 	return b.String()
 }
 
+// maxPullSecrets limits the total bytes of a pod's pull secrets. A spec can name one Secret thousands of times.
+const maxPullSecrets = 256 << 10
+
 // pullSecrets returns the logins in the pod's imagePullSecrets, and messages about the Secrets that cannot
 // be used.
 func pullSecrets(cluster Cluster, pod *corev1.Pod) (logins []images.Auth, problems []string) {
+	size := 0
 	for _, ref := range pod.Spec.ImagePullSecrets {
 		if ref.Name == "" {
 			continue // the API server warned the author
@@ -41,6 +45,11 @@ func pullSecrets(cluster Cluster, pod *corev1.Pod) (logins []images.Auth, proble
 			problems = append(problems,
 				fmt.Sprintf("Unable to retrieve some image pull secrets (%s); attempting to pull the image may not succeed.", ref.Name))
 			continue
+		}
+		size += len(s.Data[corev1.DockerConfigJsonKey]) + len(s.Data[corev1.DockerConfigKey])
+		if size > maxPullSecrets {
+			return logins, append(problems,
+				fmt.Sprintf("The imagePullSecrets from %s on are ignored: together they may have %d bytes", ref.Name, maxPullSecrets))
 		}
 		auths, err := Logins(s)
 		if err != nil {

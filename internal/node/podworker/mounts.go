@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"syscall"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
@@ -96,7 +97,12 @@ func subPathOf(vm *corev1.VolumeMount, env *environment) (string, error) {
 	if vm.SubPathExpr == "" {
 		return vm.SubPath, nil
 	}
-	return env.expand(fmt.Sprintf("subPathExpr of volumeMount %q", vm.Name), vm.SubPathExpr)
+	what := fmt.Sprintf("subPathExpr of volumeMount %q", vm.Name)
+	sub, err := env.expand(what, vm.SubPathExpr)
+	if len(sub) >= syscall.PathMax { // the paths of thousands of mounts may be in memory before the first is used
+		return "", fmt.Errorf("%s must expand to fewer than %d bytes", what, syscall.PathMax)
+	}
+	return sub, err
 }
 
 // recursive reports whether the mounts below a volume are read-only too.

@@ -65,6 +65,8 @@ const (
 	shortGrace = 2 * time.Second
 	// leaveWithin is how long a terminating pod may take to leave its services.
 	leaveWithin = 5 * time.Second
+	// maxPulls limits the concurrent pulls of a pod. A registry can make each of them hold megabytes.
+	maxPulls = 8
 )
 
 // plan chooses the next step: a pure function of the desired and the actual state.
@@ -140,6 +142,9 @@ func live(pod *corev1.Pod, s *state, now time.Time) step {
 		return resizing // first, because the pod's limits must cover a container that starts
 	}
 	next := advance(pod, s, now)
+	if next.kind == pull && s.pulls() >= maxPulls {
+		next = step{kind: waitFor}
+	}
 	if next.kind == waitFor {
 		next = sooner(next, resizing)
 	}

@@ -1,0 +1,47 @@
+package podworker
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+func TestPullSecretsAreLimited(t *testing.T) {
+	p := podOf(corev1.RestartPolicyAlways, con("a"))
+	p.Spec.ImagePullSecrets = slices.Repeat([]corev1.LocalObjectReference{{Name: "big"}}, 10)
+	_, cl := lone(t, p)
+	config := fmt.Appendf(nil, `{"auths":{"one.test":{"username":"u","password":%q}}}`, strings.Repeat("x", 100<<10))
+	cl.secrets["demo/big"] = &corev1.Secret{Data: map[string][]byte{corev1.DockerConfigJsonKey: config}}
+	if got, problems := pullSecrets(cl, p); len(got) != 2 || len(problems) != 1 {
+		t.Errorf("got %d logins and the problems %q, want 2 logins and one problem", len(got), problems)
+	}
+}
+
+func TestExpandedSubPathsAreLimited(t *testing.T) {
+	env := newEnvironment()
+	if err := env.set("A", strings.Repeat("x", 4096)); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := subPathOf(&corev1.VolumeMount{Name: "v", SubPathExpr: "$(A)"}, env); err == nil {
+		t.Errorf("got a subPath of %d bytes, want an error", len(got))
+	}
+}
+
+func TestConcurrentPullsAreLimited(t *testing.T) {
+	for running, want := range map[int]kind{7: pull, 8: waitFor} {
+		p, s := planned(func(p *corev1.Pod, s *state) {
+			allUp(s)
+			for i := range 10 {
+				name := fmt.Sprint("c", i)
+				p.Spec.Containers = append(p.Spec.Containers, con(name))
+				s.containers[name] = &container{name: name, pulling: i < running}
+			}
+		})
+		if got := plan(p, s, now); got.kind != want {
+			t.Errorf("during %d pulls: got the step %q, want %q", running, got.kind, want)
+		}
+	}
+}
