@@ -16,7 +16,8 @@ import (
 func GRPC(address, service, agent string) Check {
 	return func(ctx context.Context) (Result, string) {
 		conn, err := grpc.NewClient("passthrough:///"+address,
-			grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithUserAgent(agent), grpc.WithNoProxy())
+			grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithUserAgent(agent), grpc.WithNoProxy(),
+			grpc.WithMaxHeaderListSize(maxHeaders), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxBody)))
 		if err != nil {
 			return Failure, fmt.Sprintf("error: failed to connect service %q: %v", address, err)
 		}

@@ -15,6 +15,9 @@ import (
 // maxBody is how much of a response body is read, in bytes.
 const maxBody = 10 << 10
 
+// maxHeaders limits the headers of a response, in bytes. Short headers take ten times their size in memory.
+const maxHeaders = 64 << 10
+
 // maxRedirects is the maximum number of redirects followed within one host.
 const maxRedirects = 10
 
@@ -63,8 +66,9 @@ func (h HTTP) Get(ctx context.Context) (status int, body string, err error) {
 		r.Header.Del("Accept")
 	}
 	transport := &http.Transport{
-		DisableKeepAlives: true,
-		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // as Kubernetes does: the address is the identity
+		DisableKeepAlives:      true,
+		MaxResponseHeaderBytes: maxHeaders,
+		TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, // as Kubernetes does: the address is the identity
 	}
 	defer transport.CloseIdleConnections()
 	answer, err := (&http.Client{Transport: transport, CheckRedirect: sameHost}).Do(r)

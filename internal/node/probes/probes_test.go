@@ -331,3 +331,15 @@ func TestProbesRestDuringAPause(t *testing.T) {
 		}
 	})
 }
+
+func TestResponseHeadersAreLimited(t *testing.T) {
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Large", strings.Repeat("x", 128<<10))
+	}))
+	defer s.Close()
+	at := s.Listener.Addr().(*net.TCPAddr)
+	_, _, err := HTTP{Scheme: "http", Host: at.IP.String(), Port: at.Port}.Get(t.Context())
+	if err == nil || !strings.Contains(err.Error(), "headers exceeded") {
+		t.Errorf("128 KiB of headers: got %v, want an error about their size", err)
+	}
+}
