@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"syscall"
 
 	"github.com/wherry-project/wherry/internal/base/mounts"
@@ -46,19 +48,7 @@ func SetGroup(ctx context.Context, dir string, group int64, always bool) error {
 		}
 		return err
 	}
-	err = fs.WalkDir(directories{root}, ".", func(path string, _ fs.DirEntry, err error) error {
-		switch {
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case errors.Is(err, fs.ErrNotExist), path == ".":
-			return nil
-		case err != nil:
-			return err
-		case len(path) >= syscall.PathMax: // the walk holds the path of each level, so a deep tree would exhaust the memory
-			return fmt.Errorf("the path that begins with %.100q: %w; shorten it in a pod without fsGroup", path, syscall.ENAMETOOLONG)
-		}
-		return set(path)
-	})
+	err = walkBelow(ctx, root, ".", set)
 	if err == nil {
 		err = set(".")
 	}
@@ -95,10 +85,35 @@ func give(root *os.Root, path string, st fs.FileInfo, group int64) error {
 	return root.Chmod(path, st.Mode()&bits|needed(st))
 }
 
-// directories is an fs.FS that opens only directories. Opening a named pipe that has replaced a directory would block.
-type directories struct{ root *os.Root }
-
-// Open implements fs.FS.
-func (d directories) Open(name string) (fs.File, error) {
-	return d.root.OpenFile(name, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+// walkBelow calls visit for everything below a directory. Unlike fs.WalkDir, it never holds all entries of a directory.
+func walkBelow(ctx context.Context, root *os.Root, path string, visit func(path string) error) error {
+	dir, err := root.OpenFile(path, os.O_RDONLY|syscall.O_DIRECTORY, 0) // a named pipe in its place would block
+	if err != nil {
+		return ignoreNotExist(err)
+	}
+	defer dir.Close()
+	for {
+		entries, err := dir.ReadDir(16)
+		if errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return ignoreNotExist(err)
+		}
+		for _, e := range entries {
+			child := filepath.Join(path, e.Name())
+			if len(child) >= syscall.PathMax { // the walk holds the path of each level, so a deep tree would exhaust the memory
+				return fmt.Errorf("the path that begins with %.100q: %w; shorten it in a pod without fsGroup", child, syscall.ENAMETOOLONG)
+			}
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			err := visit(child)
+			if err == nil && e.IsDir() {
+				err = walkBelow(ctx, root, child, visit)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
 }
