@@ -106,7 +106,7 @@ func TestSnapshotsAfterFaults(t *testing.T) {
 	fixture.Mount(d, "shop", "copy", "n2")
 	d.Sh(testbed.Client, "wherry volume snapshot copy on-n2")
 	d.Check(d.Bed.PowerOff(t.Context(), "n2"))
-	d.Sh(testbed.Client, "wherry delete node n2")
+	d.Sh(testbed.Client, "wherry cluster nodes remove n2")
 	problem("volumesnapshot shop/on-n2: SnapshotLost")
 	d.Sh(testbed.Client, "wherry delete volumesnapshots --all")
 	awaitNoSnapshots(d)

@@ -87,6 +87,9 @@ func (s *server) GetVersions(context.Context, *wherryv1.GetVersionsRequest) (*wh
 }
 
 func (s *server) RemoveMember(_ context.Context, r *wherryv1.RemoveMemberRequest) (*wherryv1.RemoveMemberResponse, error) {
+	if r.GetId() == "c9" {
+		return nil, apierr.NotFound("members", r.GetId())
+	}
 	if r.GetId() != "a2" {
 		return nil, status.Error(codes.InvalidArgument, r.GetId()+" is the only member that votes")
 	}

@@ -2,12 +2,14 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 func (c *clusterCommands) members() *cobra.Command {
@@ -76,6 +78,8 @@ func memberRole(m *wherryv1.Member) string {
 	return role
 }
 
+var errUnknownMember = errors.New("no controld is named")
+
 // memberID returns the ID of the member with the given name or ID.
 func memberID(ctx context.Context, client wherryv1.ClusterClient, name string) (string, error) {
 	list, err := client.ListMembers(ctx, &wherryv1.ListMembersRequest{})
@@ -89,7 +93,22 @@ func memberID(ctx context.Context, client wherryv1.ClusterClient, name string) (
 		}
 		names = append(names, m.GetName())
 	}
-	return "", fmt.Errorf("no controld is named %q; there are %s", name, strings.Join(names, ", "))
+	return "", fmt.Errorf("%w %q; there are %s", errUnknownMember, name, strings.Join(names, ", "))
+}
+
+// removeMember also accepts the ID of a machine that has joined, but is not in the list. `wherry status` prints that ID.
+func removeMember(ctx context.Context, client wherryv1.ClusterClient, name string) error {
+	id, listErr := memberID(ctx, client, name)
+	if errors.Is(listErr, errUnknownMember) {
+		id = name
+	} else if listErr != nil {
+		return listErr
+	}
+	_, err := client.RemoveMember(ctx, &wherryv1.RemoveMemberRequest{Id: id})
+	if listErr != nil && errors.Is(err, apierr.ErrNotFound) {
+		return listErr
+	}
+	return err
 }
 
 func (c *clusterCommands) membersRemove() *cobra.Command {
@@ -104,11 +123,7 @@ func (c *clusterCommands) membersRemove() *cobra.Command {
 			"replaces it.",
 		Example: "  # c3 is permanently lost\n  wherry cluster members remove c3",
 		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
-			id, err := memberID(ctx, client, args[0])
-			if err != nil {
-				return err
-			}
-			if _, err := client.RemoveMember(ctx, &wherryv1.RemoveMemberRequest{Id: id}); err != nil {
+			if err := removeMember(ctx, client, args[0]); err != nil {
 				return err
 			}
 			fmt.Fprintf(c.Out, "controld %s removed; "+

@@ -182,13 +182,14 @@ func (s *signer) pin(
 				"and join again with a new key")
 	}
 	p := pinning{also: []store.Change{{Op: store.Check, If: store.Cond{Absent: true}, Key: removedKey(csr.Key)}}}
-	fresh := identity{Role: role, Name: name, Key: csr.Key}
+	fresh := identity{Role: role, Name: name, Key: csr.Key, Joined: now.Joined}
 	switch {
 	case token.Replace != "" && now.Key != token.ReplaceKey && now.Key != csr.Key:
 		return p, now, apierr.New(apierr.ErrUnauthorized, "token %q is used up: %q was replaced or removed after the token was created; "+
 			"create another with `%s`", token.ID, name, replaceCommand(role, name))
 	case revision == 0:
 		p.cond = store.Cond{Absent: true}
+		fresh.Joined = s.now()
 	case now.Key == csr.Key:
 		p.cond = store.Cond{Revision: revision}
 		fresh.Member = now.Member

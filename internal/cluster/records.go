@@ -3,6 +3,7 @@ package cluster
 import (
 	"crypto/ecdh"
 	"net/netip"
+	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/alloc"
@@ -56,6 +57,8 @@ type identity struct {
 	Role pki.Role `json:"role"`
 	Name string   `json:"name"`
 	Key  string   `json:"key"`
+	// Joined is when the name was first pinned. Joining again does not renew it, or a machine could stay new for good.
+	Joined time.Time `json:"joined,omitzero"`
 	// Public is a member's public key (PKIX DER), for which data keys are wrapped.
 	Public []byte `json:"public,omitempty"`
 	Member string `json:"member,omitempty"`

@@ -7,7 +7,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/gen/internalv1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/seal"
+	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
+	"github.com/wherry-project/wherry/internal/store"
 )
 
 // c2Answers returns a step after which member c2 describes itself in a certain way.
@@ -24,10 +28,35 @@ func membersDown(names ...string) func(*testCluster) {
 	})
 }
 
+func identityKey(role, name string) api.Key {
+	return api.Key{Resource: seal.Identities, Name: role + ":" + name}
+}
+
+// joining returns a step that pins a machine's key. That must be no problem while the machine may still be starting.
+func joining(role, name string) func(*testCluster) {
+	return func(c *testCluster) {
+		identity := map[string]any{"role": role, "name": name, "key": name, "joined": time.Now()}
+		if role == "member" {
+			identity["member"] = name + "-0"
+		}
+		c.commit(must(record.Put(identityKey(role, name), identity, store.Cond{})))
+		pass(time.Minute)
+		if found := c.problems(); len(found) > 0 {
+			c.Errorf("a minute after the join of %s, the problems are %v", name, found)
+		}
+	}
+}
+
 func memberScenarios() []scenario {
 	repaired := c2Answers(newMember().answer)
 	return []scenario{
 		{name: "a member stops", want: "member c3: MemberLost", cause: membersDown("c3")},
+		{
+			name:    "a member's key joins and hides",
+			want:    "member stranger: MachineUnlisted",
+			prepare: joining("member", "c2"),
+			cause:   joining("member", "stranger"),
+		},
 		{
 			name:  "a member's disk is full",
 			want:  "member c2: MemberDiskFull",
@@ -102,6 +131,12 @@ const onN1 = "nodeSelector: {kubernetes.io/hostname: n1}"
 func nodeScenarios() []scenario {
 	repaired := n1Reports("", "", "")
 	list := []scenario{
+		{
+			name:    "a node's key joins and hides",
+			want:    "node stranger: MachineUnlisted",
+			prepare: joining("node", "n1"),
+			cause:   joining("node", "stranger"),
+		},
 		{
 			name:    "noded stops",
 			want:    "node n1: NodeLost",

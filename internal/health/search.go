@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/guard"
+	membership "github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/health/alerts"
 	"github.com/wherry-project/wherry/internal/health/problems"
@@ -72,6 +73,9 @@ func (s *Server) searchLocked(ctx context.Context, hasLeader bool) (search, erro
 		Receivers: alertState.Failures,
 		Routes:    s.Routes,
 	}
+	if observed.Unlisted, err = unlistedMachines(snap, observed.Members); err != nil {
+		return search{}, err
+	}
 	if s.last.report != nil {
 		observed.UnreadyBefore = s.last.report.Unready
 	}
@@ -88,6 +92,17 @@ func (s *Server) searchLocked(ctx context.Context, hasLeader bool) (search, erro
 	}
 	found.Continue(s.last.report, now)
 	return search{report: found, began: began, took: time.Since(now)}, nil
+}
+
+func unlistedMachines(snap *store.Snapshot, members []problems.Member) (all []problems.UnlistedMachine, err error) {
+	found, err := membership.UnlistedMachines(snap, func(name string) bool {
+		_, known := memberNamed(members, name)
+		return known
+	})
+	for _, m := range found {
+		all = append(all, problems.UnlistedMachine(m))
+	}
+	return all, err
 }
 
 // catchUp waits until this member has the cluster's state. It returns false if there is no leader to ask.

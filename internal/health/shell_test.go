@@ -231,7 +231,7 @@ func (l podLogs) Logs(
 	return io.NopCloser(strings.NewReader("the log\n")), nil
 }
 
-// clusterService answers the commands that prepare a join or an upgrade, and removes nodes.
+// clusterService answers the commands that prepare a join or an upgrade, and removes machines.
 type clusterService struct {
 	wherryv1.UnimplementedClusterServer
 	cluster *testCluster
@@ -240,7 +240,19 @@ type clusterService struct {
 func (s clusterService) RemoveNode(ctx context.Context, r *wherryv1.RemoveNodeRequest) (*wherryv1.RemoveNodeResponse, error) {
 	s.cluster.machines.change(func(m *machines) { delete(m.nodes, r.GetName()) })
 	key := api.Key{Resource: "nodes", Name: r.GetName()}
-	return &wherryv1.RemoveNodeResponse{}, s.cluster.api.As(testcluster.Admin).Delete(ctx, key, metav1.DeleteOptions{})
+	err := s.cluster.api.As(testcluster.Admin).Delete(ctx, key, metav1.DeleteOptions{})
+	if errors.Is(err, apierr.ErrNotFound) {
+		err = record.Delete(ctx, s.cluster.store, identityKey("node", r.GetName()))
+	}
+	return &wherryv1.RemoveNodeResponse{}, err
+}
+
+func (s clusterService) RemoveMember(ctx context.Context, r *wherryv1.RemoveMemberRequest) (*wherryv1.RemoveMemberResponse, error) {
+	name, isID := strings.CutSuffix(r.GetId(), "-0")
+	if !isID {
+		return nil, apierr.NotFound("members", r.GetId())
+	}
+	return &wherryv1.RemoveMemberResponse{}, record.Delete(ctx, s.cluster.store, identityKey("member", name))
 }
 
 func (clusterService) CreateToken(context.Context, *wherryv1.CreateTokenRequest) (*wherryv1.CreateTokenResponse, error) {

@@ -89,6 +89,7 @@ const (
 	aspectDisk      Aspect = "disk"
 	aspectFault     Aspect = "fault"
 	aspectIssuer    Aspect = "issuer"
+	aspectKey       Aspect = "key"
 	aspectMemory    Aspect = "memory"
 	aspectNetwork   Aspect = "network"
 	aspectProcesses Aspect = "processes"

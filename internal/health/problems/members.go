@@ -93,6 +93,29 @@ func checkMembers(s *search) {
 	}
 }
 
+// checkUnlistedMachines reports the keys that no list shows. They outlast their join token and a rotation of the CA.
+func checkUnlistedMachines(s *search) {
+	for _, m := range s.Unlisted {
+		if s.recent(m.Joined, patience) { // its daemon may be starting
+			continue
+		}
+		f := &Finding{
+			Key:    nodeKey(m.Name),
+			Aspect: aspectKey,
+			Reason: "MachineUnlisted",
+			Cause:  "the cluster trusts its key, but it has never registered, or was deleted without being removed",
+			Advice: "If the machine belongs in the cluster, start its daemon. Otherwise revoke its key",
+			Remedy: remedy.Local("wherry cluster nodes remove %s", remedy.Machine(m.Name)),
+		}
+		if m.MemberID != "" {
+			f.Key = memberKey(m.Name)
+			f.Cause = "its key gives full access to the cluster, but it has not taken its place among the members"
+			f.Remedy = remedy.Local("wherry cluster members remove %s", remedy.Machine(m.MemberID))
+		}
+		s.add(f)
+	}
+}
+
 func lostMember(s *search, m Member) *Finding {
 	effect := "the cluster stops if half of its members are lost"
 	if m.Standby {

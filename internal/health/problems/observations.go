@@ -16,6 +16,8 @@ type Observations struct {
 	NoLeader bool
 	// Nodes has the last heartbeats, by node.
 	Nodes map[string]assignment.Vitals
+	// Unlisted has the machines that have a valid key, but are neither among the members nor among the Nodes.
+	Unlisted []UnlistedMachine
 	// Receivers has the receivers of alerts that fail, by the names of their Secrets.
 	Receivers map[string]Failure
 	// UnreadyBefore is Unready of the previous report.
@@ -41,6 +43,12 @@ type Member struct {
 	Skew time.Duration
 	// Since is when the observer first saw the member in this state.
 	Since time.Time
+}
+
+// UnlistedMachine is a cluster.UnlistedMachine.
+type UnlistedMachine struct {
+	Name, MemberID string
+	Joined         time.Time
 }
 
 // Failure is a lasting error.

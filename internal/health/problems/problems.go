@@ -27,6 +27,7 @@ var rules = []func(*search){
 	checkNodes,
 	nameClaimsAtRisk,
 	checkMembers,
+	checkUnlistedMachines,
 	checkMemberCount,
 	checkFailover,
 	checkClocks,
