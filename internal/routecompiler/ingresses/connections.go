@@ -3,6 +3,7 @@ package ingresses
 import (
 	"slices"
 	"strconv"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -80,7 +81,9 @@ func withPort(all []*discoveryv1.EndpointSlice, port int32) (out []*discoveryv1.
 func offeredToProject(objects Objects, svc *corev1.Service, in *ingress) bool {
 	entries := items(svc.Annotations[projects.AuthPortsAnnotation])
 	isOfSameNetwork := func(p *networkingv1.NetworkPolicy) bool {
-		return slices.ContainsFunc(entries, func(label string) bool { return p.Spec.PodSelector.MatchLabels[label] != "" })
+		return slices.ContainsFunc(entries, func(label string) bool {
+			return strings.HasPrefix(label, projects.SharedLabelPrefix) && p.Spec.PodSelector.MatchLabels[label] != ""
+		})
 	}
 	offered := slices.Contains(entries, strconv.Itoa(in.authPort)) || slices.ContainsFunc(objects.Policies(in.Namespace), isOfSameNetwork)
 	return offered && findNamespace(objects, in.Namespace).Labels[projects.ProjectLabel] != ""

@@ -26,22 +26,24 @@ func TestComposeServiceHasAllPorts(t *testing.T) {
 }
 
 func TestOnlyProjectsAskAProjectsAuthServer(t *testing.T) {
+	const proxy = projects.SharedLabelPrefix + "proxy"
 	for _, test := range []struct {
 		name, project, ports string
 		open                 bool
 	}{
 		{"an offered port", "a", "1,9091", true},
-		{"a shared network", "a", "proxy", true},
-		{"another network", "a", "monitoring", false},
+		{"a shared network", "a", proxy, true},
+		{"another network", "a", projects.SharedLabelPrefix + "monitoring", false},
 		{"another port", "a", "9092", false},
-		{"a tenant", "", "9091,proxy", false},
+		{"another port as a label", "a", "9093", false},
+		{"a tenant", "", "9091," + proxy, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newCluster(t)
 			labels := map[string]string{projects.ProjectLabel: test.project}
 			c.put("namespaces", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "a", Labels: labels}})
 			c.policies = map[string][]*networkingv1.NetworkPolicy{"a": {{}}, "b": {{}}}
-			c.policies["a"][0].Spec.PodSelector.MatchLabels = map[string]string{"proxy": "true"}
+			c.policies["a"][0].Spec.PodSelector.MatchLabels = map[string]string{proxy: "true", "9093": "true"}
 			c.service("b/sso", composeService).Annotations = map[string]string{projects.AuthPortsAnnotation: test.ports}
 			c.ingress("a/x", "x/ web", "auth-url: http://sso.b.svc:9091/", authForward+": true")
 			r := c.compile()
