@@ -61,7 +61,11 @@ type conn struct {
 	start          string // the first bytes, up to the length of clientPreface
 	http2          atomic.Bool
 	received, sent frames
-	dropped        bool // guarded by server.unfinished.mu
+
+	// Guarded by server.unfinished.mu.
+	dropped bool
+	highest uint32        // of the streams that the client has opened
+	resets  []clientReset // the oldest first
 }
 
 // connKey is the key of the conn in a request's context.

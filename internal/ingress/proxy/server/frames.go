@@ -71,7 +71,7 @@ func (c *conn) scanReceived(p []byte) {
 	c.received.scan(p, func(kind, _ byte, stream uint32) {
 		switch kind {
 		case frameReset:
-			c.server.unfinished.finish(c, stream)
+			c.server.unfinished.noteReset(c, stream)
 		case frameHeaders:
 			if excess := c.server.unfinished.add(c, stream); excess != nil {
 				_ = excess.socket.Close() // the connection's goroutine sees the error
@@ -86,6 +86,9 @@ func (c *conn) scanSent(p []byte) {
 		return
 	}
 	c.sent.scan(p, func(kind, flags byte, stream uint32) {
+		if kind == frameHeaders {
+			c.server.unfinished.confirmResets(c, stream)
+		}
 		isLast := (kind == frameData || kind == frameHeaders) && flags&flagEndStream != 0
 		// After a protocol error, net/http may accept a request with the same number.
 		isAborted := kind == frameReset && c.sent.errorCode() != codeProtocol
@@ -100,14 +103,22 @@ func (c *conn) scanSent(p []byte) {
 type unfinished struct {
 	mu    sync.Mutex
 	total int
-	conns map[*conn]map[uint32]bool
+	conns map[*conn]map[uint32]bool // false for a stream in conn.resets
+}
+
+// clientReset is a reset that net/http may have ignored, as it does after an error of the connection. Its stream counts until
+// the server answers a later request.
+type clientReset struct {
+	stream  uint32
+	highest uint32 // conn.highest at the time
 }
 
 // add registers a stream. Above the limit, it returns the connection to close: the fullest of the client with the most streams.
 func (u *unfinished) add(c *conn, stream uint32) (excess *conn) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if c.dropped || u.conns[c][stream] {
+	c.highest = max(c.highest, stream)
+	if _, counted := u.conns[c][stream]; c.dropped || counted {
 		return nil
 	}
 	if u.conns == nil {
@@ -153,6 +164,26 @@ func (u *unfinished) finish(c *conn, stream uint32) {
 	}
 }
 
+func (u *unfinished) noteReset(c *conn, stream uint32) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.conns[c][stream] {
+		u.conns[c][stream] = false
+		c.resets = append(c.resets, clientReset{stream: stream, highest: c.highest})
+	}
+}
+
+// confirmResets unregisters the streams that the client had reset before it opened the answered stream.
+func (u *unfinished) confirmResets(c *conn, answered uint32) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for len(c.resets) > 0 && c.resets[0].highest < answered {
+		delete(u.conns[c], c.resets[0].stream)
+		u.total--
+		c.resets = c.resets[1:]
+	}
+}
+
 // drop unregisters a connection for good.
 func (u *unfinished) drop(c *conn) {
 	u.mu.Lock()
@@ -162,6 +193,7 @@ func (u *unfinished) drop(c *conn) {
 
 func (u *unfinished) dropLocked(c *conn) {
 	c.dropped = true
+	c.resets = nil
 	u.total -= len(u.conns[c])
 	delete(u.conns, c)
 }

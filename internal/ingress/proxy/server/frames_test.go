@@ -88,3 +88,21 @@ func TestRequestsCountAfterAMalformedRequest(t *testing.T) {
 		t.Errorf("%d streams count: %v, want %v", u.total, u.conns[c], want)
 	}
 }
+
+// After an error of the connection, net/http ignores resets, and holds the requests for as long as the client does not read.
+func TestResetRequestsCountUntilALaterRequestIsAnswered(t *testing.T) {
+	headers := func(stream byte) []byte { return []byte{0, 0, 0, frameHeaders, flagEndStream, 0, 0, 0, stream} }
+	reset := []byte{0, 0, 4, frameReset, 0, 0, 0, 0, 1, 0, 0, 0, 0}
+	c := &conn{server: new(Server)}
+	u := &c.server.unfinished
+	c.scanReceived(slices.Concat([]byte(clientPreface), headers(1), headers(3), reset, reset))
+	c.scanSent(headers(3))
+	if u.total != 1 {
+		t.Errorf("%d streams count after the answer to a request from before the reset, want 1", u.total)
+	}
+	c.scanReceived(headers(5))
+	c.scanSent(headers(5))
+	if u.total != 0 || len(u.conns[c]) != 0 {
+		t.Errorf("%d streams count after the answer to a later request: %v", u.total, u.conns[c])
+	}
+}
