@@ -54,6 +54,7 @@ type upstream struct {
 type question struct {
 	name       string
 	qtype      uint16
+	qclass     uint16
 	do, cd, rd bool
 }
 
@@ -148,7 +149,7 @@ func (f *forwarder) ask(ctx context.Context, req *dns.Msg, q dns.Question, from 
 	}
 	opt := req.IsEdns0()
 	key := question{
-		name: strings.ToLower(q.Name), qtype: q.Qtype,
+		name: strings.ToLower(q.Name), qtype: q.Qtype, qclass: q.Qclass,
 		do: opt != nil && opt.Do(), cd: req.CheckingDisabled, rd: req.RecursionDesired,
 	}
 	if m := f.cache.get(key, time.Now()); m != nil {

@@ -497,3 +497,19 @@ func TestForwardByDomain(t *testing.T) {
 	s.SetDomains(nil)
 	expect("nas.home.arpa.", "REFUSED")
 }
+
+func TestAnswerForAnotherClassIsNotShared(t *testing.T) {
+	s := forwarding(t, Config{}, newUpstream(t, func(req *dns.Msg, tcp bool) *dns.Msg {
+		if req.Question[0].Qclass != dns.ClassINET {
+			return rcode(dns.RcodeNameError, "example.org. 300 IN SOA ns.example.org. root.example.org. 1 300 300 300 300")(req, tcp)
+		}
+		return says("www.example.org. 300 IN A 192.0.2.1")(req, tcp)
+	}))
+	q := new(dns.Msg)
+	q.SetQuestion("www.example.org.", dns.TypeA)
+	q.Question[0].Qclass = dns.ClassANY
+	exchange(t, s, "udp", q)
+	if got := words(ask(t, s, "www.example.org.", dns.TypeA)); got != "NOERROR: 300 IN A 192.0.2.1" {
+		t.Errorf("got %q after a question of the class ANY", got)
+	}
+}
