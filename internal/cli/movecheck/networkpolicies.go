@@ -60,6 +60,7 @@ func admitsIngress(p *object) bool {
 type admission struct {
 	// port is the listener's port, or empty.
 	port     string
+	proxies  []*proxy
 	policies []string // those that isolate the pod
 	networks []string
 	isPublic bool
@@ -67,8 +68,8 @@ type admission struct {
 }
 
 // networkGuards returns the limits that network policies put on the clients of a proxy's pod. The ingress has other pods.
-func networkGuards(c *cluster, pod metav1.ObjectMeta, port string) []guard {
-	a := &admission{port: port}
+func networkGuards(c *cluster, pod metav1.ObjectMeta, port string, proxies []*proxy) []guard {
+	a := &admission{port: port, proxies: proxies}
 	for _, p := range isolating(c, pod) {
 		a.policies = append(a.policies, p.String())
 		for _, rule := range at(p.spec(), "ingress") {
@@ -102,6 +103,9 @@ func (a *admission) admit(everybody bool, networks, ports []string) {
 		return
 	}
 	isRoutes := func(port string) bool {
+		if slices.ContainsFunc(a.proxies, func(p *proxy) bool { return strings.HasSuffix(p.options["validating-webhook"], ":"+port) }) {
+			return false
+		}
 		return port == a.port || isOneOf(cmp.Or(a.port, "443"), "443 8443") && isOneOf(port, "443 8443 10443 https websecure")
 	}
 	a.isPublic = a.isPublic || len(ports) == 0 || slices.ContainsFunc(ports, isRoutes)

@@ -87,7 +87,7 @@ func (s *survey) guards(r *route) []guard {
 		}
 	}
 	for _, pod := range pods {
-		list = append(list, networkGuards(s.cluster, pod, r.port)...)
+		list = append(list, networkGuards(s.cluster, pod, r.port, proxies)...)
 	}
 	onLAN := slices.ContainsFunc(proxies, (*proxy).isOnLAN)
 	for _, svc := range services {

@@ -271,3 +271,15 @@ func TestSourceRangesReplaceNoListOfAProxy(t *testing.T) {
 		{"two paths", class + ingress("a", "nginx", "/admin", "") + ingress("b", "nginx", "/", ""), Open, ""},
 	})
 }
+
+func TestOpenWebhookHidesNoAllowList(t *testing.T) {
+	withFlag := func(flag string) string {
+		return workload("image: ingress-nginx/controller:v1, args: ['"+flag+"']", "") + ingress("app", "nginx", "/", "") +
+			manifest("networking.k8s.io/v1/NetworkPolicy", "p", "podSelector: {matchLabels: {app: proxy}}, "+
+				"ingress: [{from: [{ipBlock: {cidr: 10.1.0.0/16}}]}, {ports: [{port: 8443}]}]")
+	}
+	expectFindings(t, []findingCase{
+		{"the webhook's port", withFlag("--validating-webhook=:8443"), Open, "an allow list by NetworkPolicy"},
+		{"the port for HTTPS", withFlag("--https-port=8443"), Open, ""},
+	})
+}
