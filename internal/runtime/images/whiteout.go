@@ -103,7 +103,7 @@ func (u *unpacker) whiteout(_ *tar.Header, p string) (bool, error) {
 	case strings.HasPrefix(base, whiteoutMeta):
 		return false, nil // aufs metadata
 	case !strings.HasPrefix(base, whiteoutPrefix):
-		u.charge(p) // archive.Apply holds the path
+		u.charge(strings.TrimPrefix(p, u.root)) // archive.Apply holds the path
 		return true, nil
 	}
 	name := base[len(whiteoutPrefix):]
