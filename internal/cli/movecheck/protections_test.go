@@ -272,7 +272,7 @@ func TestSourceRangesReplaceNoListOfAProxy(t *testing.T) {
 	})
 }
 
-func TestOpenWebhookHidesNoAllowList(t *testing.T) {
+func TestAllowListBesideAnOpenWebhook(t *testing.T) {
 	withFlag := func(flag string) string {
 		return workload("image: ingress-nginx/controller:v1, args: ['"+flag+"']", "") + ingress("app", "nginx", "/", "") +
 			manifest("networking.k8s.io/v1/NetworkPolicy", "p", "podSelector: {matchLabels: {app: proxy}}, "+
