@@ -69,7 +69,8 @@ func (p *sitePlan) chooseNodes(ctx context.Context, r *request) (err error) {
 		}
 	}
 	if len(p.candidates) == 0 {
-		return fmt.Errorf("neither node %s nor another node with the architecture %s takes pods: see `wherry status`", p.home, architecture)
+		return fmt.Errorf("neither node %s nor another node with the architecture %s can run services: see `wherry status`",
+			p.home, architecture)
 	}
 	p.node = p.candidates[0]
 	return nil
