@@ -222,7 +222,7 @@ func TestLargePoliciesEndOnlyTheirNamespacesCheck(t *testing.T) {
 	for _, name := range []string{"pod", "policy", "service", "slice", "ingress"} {
 		cluster["zoo "+name] = merged(cluster[name], patchOf(`{metadata: {namespace: zoo, ownerReferences: null}}`))
 	}
-	zoo := patchOf(`{zoo: {kind: Namespace, metadata: {name: zoo}}, zoo ingress: {spec: {rules: [{host: zoo.example.com,
+	zoo := patchOf(`{zoo: {kind: Namespace, metadata: {name: zoo}}, zoo ingress: {metadata: {name: zoo}, spec: {rules: [{host: zoo.example.com,
 		http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}}`)
 	cluster["large"] = patchOf(`{kind: NetworkPolicy, metadata: {name: large},
 		spec: {podSelector: {matchLabels: {a: ` + strings.Repeat("x", maxPolicyWork/200) + `}}}}`)
