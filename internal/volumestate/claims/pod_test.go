@@ -13,7 +13,7 @@ import (
 // The scheduler and several controllers read the pods of all namespaces in one goroutine each.
 func TestManyVolumesAreCheapToRead(t *testing.T) {
 	const n = 50_000
-	pod := &corev1.Pod{}
+	pod := &corev1.Pod{Spec: corev1.PodSpec{Volumes: make([]corev1.Volume, 0, n)}}
 	for i := range n {
 		v := corev1.Volume{Name: fmt.Sprintf("%05d", i)}
 		v.PersistentVolumeClaim = &corev1.PersistentVolumeClaimVolumeSource{ClaimName: v.Name}
