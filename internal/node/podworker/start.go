@@ -17,6 +17,10 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
+// startTimeout limits the runtime's start of a container, without the wait for a slot. It is well above the shim's own limit: the shim
+// completes an abandoned start, and the next attempt then kills that container.
+const startTimeout = 2 * time.Minute
+
 // starter starts the runs of a pod's containers, and records how they ended.
 type starter struct {
 	runtime  runtime.Runtime
@@ -83,8 +87,10 @@ func (s *starter) start(ctx context.Context, p *podRecord, c *container) error {
 	if err := s.files.linkLog(c.name, c.starts); err != nil {
 		s.log.Warn("link container log failed", "container", c.name, "err", err)
 	}
+	startCtx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
 	began := time.Now()
-	rc, err := s.runtime.StartContainer(stepCtx, p.uid(), cfg)
+	rc, err := s.runtime.StartContainer(startCtx, p.uid(), cfg)
 	var failed *runtime.StartError
 	switch {
 	case err == nil:
@@ -99,7 +105,7 @@ func (s *starter) start(ctx context.Context, p *podRecord, c *container) error {
 		return nil
 	case errors.Is(err, runtime.ErrExists):
 		// Left over from a start whose success was not seen.
-		if rerr := s.runtime.RemoveContainer(stepCtx, p.uid(), cfg.ID); rerr != nil {
+		if rerr := s.runtime.RemoveContainer(startCtx, p.uid(), cfg.ID); rerr != nil {
 			err = rerr
 		}
 		fallthrough

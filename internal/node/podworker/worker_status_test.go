@@ -287,7 +287,40 @@ func (r slowStarts) StartContainer(
 	ctx context.Context, sandbox string, cfg runtime.ContainerConfig,
 ) (runtime.Container, error) {
 	time.Sleep(stepTimeout / 2)
-	return r.Runtime.StartContainer(ctx, sandbox, cfg)
+	c, err := r.Runtime.StartContainer(ctx, sandbox, cfg)
+	if ctx.Err() != nil { // a shim completes the start although its caller has given up
+		return runtime.Container{}, ctx.Err()
+	}
+	return c, err
+}
+
+// busySlots lets another pod of a namespace take the only slot, between the start of a sandbox and the start of its container.
+type busySlots struct {
+	runtime.Runtime
+	slots     *Slots
+	namespace string
+	duration  time.Duration
+}
+
+func (r busySlots) StartSandbox(ctx context.Context, cfg runtime.SandboxConfig) (runtime.Sandbox, error) {
+	go func() {
+		release, _ := r.slots.acquire(context.WithoutCancel(ctx), r.namespace) // fails only if its context ends
+		time.AfterFunc(r.duration, release)
+	}()
+	time.Sleep(time.Millisecond) // until the other pod waits
+	return r.Runtime.StartSandbox(ctx, cfg)
+}
+
+func TestWaitForASlotDoesNotShortenAStart(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		const wait = stepTimeout - time.Second
+		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+		b.node.Slots = NewSlots(1)
+		b.node.Runtime = busySlots{slowStarts{b.rt}, b.node.Slots, p.Namespace, wait}
+		b.run(p)
+		time.Sleep(wait + stepTimeout/2 + time.Second)
+		b.is(p, "Running Ready | a Running ready")
+	})
 }
 
 func TestInfoWaitsForSlowStartOfAnotherContainer(t *testing.T) {
