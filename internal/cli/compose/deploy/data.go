@@ -306,7 +306,7 @@ func (p *dataPlan) checkMount(m mount) {
 		p.found.warn("service %s gets %s, not the files of this machine; --copy %s sends them",
 			m.Service, m.source(), translate.ShellLine(m.HostPath))
 	case !isNew && bindsLocalPath && isMissing(m.HostPath):
-		p.found.warn("%s, which had data of service %s, is gone, so the service gets an empty directory or waits for its disk",
+		p.found.warn("%s, which service %s mounts, does not exist, so the service gets an empty directory or waits for its disk",
 			m.HostPath, m.Service)
 	}
 	if !isNew && !m.ReadOnly && hostdirs.MayHaveData(m.HostPath) {

@@ -110,7 +110,7 @@ func TestVanishedDirectoryWarns(t *testing.T) {
 	w.up(database("./a:/d"), UpOptions{})
 	w.must(os.RemoveAll(filepath.Join(w.dir, "a")))
 	w.up(database("./a:/d"), UpOptions{})
-	w.printed("which had data of service db, is gone")
+	w.printed("which service db mounts, does not exist")
 }
 
 // The first command has made its plan, and is busy with a pull or a question, when the second moves the data.

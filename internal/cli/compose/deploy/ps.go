@@ -119,6 +119,9 @@ func (p *Project) describe(c instance, now time.Time) Container {
 		}
 		row.ExitCode = int(exit.ExitCode)
 		row.Status = fmt.Sprintf("%s (%d) %s ago", verb, exit.ExitCode, since(exit.FinishedAt))
+		if obstacle := c.obstacle(); obstacle != "" {
+			row.Status += ": " + obstacle
+		}
 	default:
 		row.State = "created"
 		row.Status = strings.TrimSuffix("Created: "+cmp.Or(c.pod.Status.Reason, c.delay()), ": ")

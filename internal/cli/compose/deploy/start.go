@@ -214,6 +214,8 @@ func (c instance) meets(condition string, waited time.Duration) (bool, error) {
 	crashLoops := exit != nil && c.waitingReason() == "CrashLoopBackOff"
 	crashed := c.isOver() || crashLoops
 	switch {
+	case c.obstacle() != "":
+		return false, nil
 	case condition == types.ServiceConditionStarted:
 		return c.status.State.Running != nil || exit != nil, nil
 	case condition == types.ServiceConditionCompletedSuccessfully && waited > completionLimit:
@@ -248,8 +250,9 @@ func (c instance) startFailure(waited time.Duration) error {
 		}
 	}
 	blocked := c.pod.Spec.NodeName == "" || c.waitingReason() == "CreateContainerConfigError"
+	hasRun := c.status.State.Running != nil || c.exit() != nil
 	switch {
-	case c.status.State.Running != nil || c.exit() != nil:
+	case hasRun && c.obstacle() == "":
 		return nil
 	case podstate.Done(c.pod):
 		return fmt.Errorf("cannot start: %s %s", c.pod.Status.Reason, report.InComposeTerms(c.pod.Status.Message))
@@ -267,12 +270,30 @@ func (c instance) waitingReason() string {
 	return ""
 }
 
+// obstacle says why the node cannot prepare the container's next run, for example because a disk is not mounted. It returns "" if
+// nothing is in the way, or if no run is due.
+func (c instance) obstacle() string {
+	setUp := podstate.Condition(c.pod, corev1.PodReadyToStartContainers)
+	switch {
+	case c.status.State.Running != nil || c.isOver():
+		return ""
+	case setUp != nil && setUp.Message != "":
+		return report.InComposeTerms(setUp.Message)
+	case c.waitingReason() == "CreateContainerConfigError":
+		return c.waitingReason() + ": " + report.InComposeTerms(c.status.State.Waiting.Message)
+	default:
+		return ""
+	}
+}
+
 // delay says what a container is waiting for.
 func (c instance) delay() string {
 	scheduled := podstate.Condition(c.pod, corev1.PodScheduled)
 	switch waiting := c.status.State.Waiting; {
 	case scheduled != nil && scheduled.Status == corev1.ConditionFalse:
 		return report.InComposeTerms(scheduled.Message)
+	case c.obstacle() != "":
+		return c.obstacle()
 	case c.waitingReason() == "PodInitializing":
 		return "waiting for its hooks or dependencies"
 	case c.waitingReason() == "CrashLoopBackOff" && c.exit() != nil:

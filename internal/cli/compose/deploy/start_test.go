@@ -44,3 +44,39 @@ func TestEveryWaitForAContainerEnds(t *testing.T) {
 		}
 	}
 }
+
+func TestWaitForADiskIsNamed(t *testing.T) {
+	t.Parallel()
+	const cause = `the disk at "/mnt/usb" is not mounted`
+	setUp := []corev1.PodCondition{{Type: corev1.PodReadyToStartContainers, Status: corev1.ConditionFalse, Message: cause}}
+	waiting := func(reason, message string) corev1.ContainerState {
+		return corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason, Message: message}}
+	}
+	killed := corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 137}}
+	for _, tt := range []struct {
+		name        string
+		conditions  []corev1.PodCondition
+		state, last corev1.ContainerState
+	}{
+		{name: "first start", conditions: setUp, state: waiting("ContainerCreating", "")},
+		{name: "with hooks", conditions: setUp, state: waiting("PodInitializing", "")},
+		{name: "after a power cut", conditions: setUp, state: killed},
+		{name: "restart", state: waiting("CreateContainerConfigError", cause), last: killed},
+	} {
+		status := corev1.ContainerStatus{State: tt.state, LastTerminationState: tt.last}
+		c := instance{status: status, pod: &corev1.Pod{
+			Spec:   corev1.PodSpec{NodeName: "n1", RestartPolicy: corev1.RestartPolicyAlways},
+			Status: corev1.PodStatus{Phase: corev1.PodRunning, Conditions: tt.conditions},
+		}}
+		if met, err := c.meets(types.ServiceConditionStarted, 0); met || err != nil {
+			t.Errorf("%s: the result is %v and %v, want a longer wait", tt.name, met, err)
+		}
+		_, err := c.meets(types.ServiceConditionStarted, startLimit+time.Second)
+		row := new(Project).describe(c, time.Now())
+		for _, text := range []string{c.delay(), row.Status, fmt.Sprint(err)} {
+			if !strings.Contains(text, cause) {
+				t.Errorf("%s: %q does not name the disk", tt.name, text)
+			}
+		}
+	}
+}
