@@ -179,6 +179,7 @@ func TestUnknownFirewalls(t *testing.T) {
 	for _, tt := range []struct{ name, table, hook, rules, want string }{
 		{"open", "inet own", "forward", "", ""},
 		{"policy", "inet own", "forward", "policy drop; ct state established accept;", "inet own c"},
+		{"the rule for the file", "inet own", "forward", "policy drop;", "with the line `mark and 0x2000 != 0 accept`"},
 		{"last rule", "ip own", "input", "tcp dport 22 accept; counter reject;", "ip own c"},
 		{"jump", "inet own", "forward", "jump deny;", "inet own c"},
 		{"block list", "inet own", "input", "ip saddr 192.0.2.1 drop; tcp dport 23 jump deny;", ""},

@@ -18,6 +18,9 @@ import (
 // FirewallFault is the summary of the fault for a firewall that noded cannot open.
 const FirewallFault = "a firewall blocks pods"
 
+// PassRule returns the nftables rule that lets the pods' packets through a chain of the machine's own firewall.
+func PassRule() string { return fmt.Sprintf("mark and %#x != 0 accept", PassMark) }
+
 // CheckFirewalls returns an error, with the remedy, if the machine has a firewall for IPv4 that noded would not open.
 func CheckFirewalls(ctx context.Context) error {
 	rules, err := nft.Open("")
@@ -51,12 +54,12 @@ func checkChains(ctx context.Context, rules ruleset, filters []nft.Filter) error
 		drops, err := rules.Drops(ctx, f, PassMark)
 		errs = append(errs, err)
 		if drops {
-			commands = append(commands, fmt.Sprintf("nft insert rule %v mark and %#x != 0 accept", f, PassMark))
+			commands = append(commands, fmt.Sprintf("nft insert rule %v %s", f, PassRule()))
 		}
 	}
 	if len(commands) > 0 {
-		errs = append(errs, fmt.Errorf("nftables drops packets by default: run `%s`, and add the same to the file with your rules, "+
-			"such as /etc/nftables.conf", strings.Join(commands, " && ")))
+		errs = append(errs, fmt.Errorf("nftables drops packets by default: run `%s`; in your file, such as /etc/nftables.conf, "+
+			"begin each such chain with the line `%s`", strings.Join(commands, " && "), PassRule()))
 	}
 	return errors.Join(errs...)
 }
