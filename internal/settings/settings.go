@@ -277,8 +277,11 @@ func Check(m *corev1.ConfigMap) (errs field.ErrorList) {
 			errs = append(errs, field.Invalid(at, text, "no such setting; correct or remove it. The settings are "+names()))
 		} else if s := table[i]; !s.set(new(Settings), s, text) {
 			must := "must be " + s.allowed
+			if s.usual != "" && s.allowed != someNetworks { // which has its own examples
+				must += fmt.Sprintf(", such as %q", s.usual)
+			}
 			if s.usual != "" {
-				must += fmt.Sprintf(", such as %q; remove it for the default, %s", s.usual, s.usual)
+				must += "; remove it for the default, " + s.usual
 			}
 			if _, err := Registries(text).Parse(); name == registriesName && err != nil {
 				errs = append(errs, field.Invalid(at, field.OmitValueType{}, must+": "+err.Error()))
