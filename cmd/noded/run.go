@@ -146,6 +146,9 @@ func run(ctx context.Context, c nodeconfig.Config) (err error) {
 		daemon.Ready("conntrack", func(ctx context.Context) error { return host.SizeConntrack(ctx, c.ConntrackMax, log) }),
 		daemon.Ready("certificate", renewer.Run),
 	}
+	if c.JournalLogs {
+		running = append(running, daemon.Ready("journal", func(ctx context.Context) error { return host.WatchJournal(ctx, log) }))
+	}
 	if c.AdvertiseAddress == "" {
 		running = append(running, daemon.Ready("address", func(ctx context.Context) error {
 			return daemon.StayAt(ctx, addresses[0], c.OwnAddress)
