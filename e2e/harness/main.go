@@ -130,8 +130,14 @@ func prepare(ctx context.Context) (err error) {
 		return errors.New("the hosts of these tests are made of namespaces: run them as root")
 	}
 	// Parallel tests mostly wait for work in the hosts, so run more of them than there are processors.
+	parallel := min(2*runtime.NumCPU(), 6)
+	// Three members would take half of an emulated processor, and containers would not start within their time limit.
+	if os.Getenv("WHERRY_EMULATED") != "" {
+		parallel = 1
+		Members = Members[:1]
+	}
 	flag.Parse()
-	if err := flag.Set("test.parallel", strconv.Itoa(min(2*runtime.NumCPU(), 6))); err != nil {
+	if err := flag.Set("test.parallel", strconv.Itoa(parallel)); err != nil {
 		return err
 	}
 	if Hello, err = testimage.Hello(); err != nil {

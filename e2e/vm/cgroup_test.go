@@ -40,7 +40,9 @@ func TestCgroupV2(t *testing.T) {
 		for _, tests := range cgroupTests {
 			args = append(args, tests.pkg)
 		}
-		archive := map[string]*testimage.Image{busyboxImage: harness.Must(testimage.Busybox())(t)}
+		spec := harness.Must(testimage.BusyboxSpec())(t)
+		spec.Cmd = []string{"sleep", "9999"} // containerd also uses the image for its sandboxes
+		archive := map[string]*testimage.Image{busyboxImage: harness.Must(testimage.Build(spec))(t)}
 		return errors.Join(command(t.Context(), "sh", args...), testimage.WriteFile(dir+"/images.tar", testimage.WriteDocker, archive))
 	})
 	m.is("running", "systemctl is-system-running --wait")
@@ -49,7 +51,7 @@ func TestCgroupV2(t *testing.T) {
 	for _, tests := range cgroupTests {
 		t.Run(path.Base(tests.pkg), func(t *testing.T) {
 			names := strings.Fields(tests.names)
-			script := fmt.Sprintf("cd /mnt/%s && CI=true TMPDIR=/scratch WHERRY_BIN=/mnt/bin WHERRY_TOOLS=/mnt/tools "+
+			script := fmt.Sprintf("cd /mnt/%s && CI=true WHERRY_EMULATED=1 TMPDIR=/scratch WHERRY_BIN=/mnt/bin WHERRY_TOOLS=/mnt/tools "+
 				"./test -test.v -test.run '^(%s)$' %s", tests.pkg, strings.Join(names, "|"), tests.flags)
 			out := m.of(t).runWithin(4*patience, script)
 			t.Log(out)
