@@ -11,7 +11,7 @@ type Networks string
 
 const (
 	maxNetworks  = 64
-	someNetworks = "up to 64 networks or addresses such as 192.168.1.0/24, 192.168.2.7, fd00:1::/64 or 0.0.0.0/0, separated by commas"
+	someNetworks = "up to 64 networks or addresses such as 192.168.1.0/24, 192.168.2.7 or fd00:1::/64, separated by commas"
 )
 
 // networks is like value for a list of networks, which may be empty.
@@ -27,13 +27,17 @@ func networks(field func(*Settings) *Networks) func(*Settings, setting, string) 
 	}
 }
 
+const nodePortAddressesName = "node-port-addresses"
+
+// matchesNothing reports whether an entry is the unspecified address alone, which people mistake for all addresses.
+func matchesNothing(p netip.Prefix) bool { return p.IsSingleIP() && p.Addr().IsUnspecified() }
+
 // Prefixes returns the valid entries of the list.
 func (l Networks) Prefixes() (out []netip.Prefix) {
 	for text := range strings.SplitSeq(string(l), ",") {
 		text = strings.TrimSpace(text)
 		p, err := netip.ParsePrefix(text)
-		// 0.0.0.0 without a prefix length looks like all addresses, but would match none.
-		if a, aerr := netip.ParseAddr(text); aerr == nil && a.Zone() == "" && !a.IsUnspecified() {
+		if a, aerr := netip.ParseAddr(text); aerr == nil && a.Zone() == "" {
 			p, err = a.Prefix(a.BitLen())
 		}
 		if err == nil && !p.Addr().Is4In6() {

@@ -119,7 +119,7 @@ var table = []setting{
 	{"external-ips", "", someNetworks, "The addresses, besides those of the nodes, that Services may name in `externalIPs`. " +
 		"Anyone who may edit a Service can take over the cluster's connections to them.",
 		networks(func(s *Settings) *Networks { return &s.ExternalIPs })},
-	{"node-port-addresses", "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7", someNetworks,
+	{nodePortAddressesName, "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7", someNetworks,
 		"The addresses of a node, besides the advertised ones, at which node ports, load balancers and the ingress answer " +
 			"([network.md](network.md#a-node-with-several-addresses)).",
 		networks(func(s *Settings) *Networks { return &s.NodePortAddresses })},
@@ -277,17 +277,16 @@ func Check(m *corev1.ConfigMap) (errs field.ErrorList) {
 			errs = append(errs, field.Invalid(at, text, "no such setting; correct or remove it. The settings are "+names()))
 		} else if s := table[i]; !s.set(new(Settings), s, text) {
 			must := "must be " + s.allowed
-			if s.usual != "" && s.allowed != someNetworks { // which has its own examples
-				must += fmt.Sprintf(", such as %q", s.usual)
-			}
 			if s.usual != "" {
-				must += "; remove it for the default, " + s.usual
+				must += fmt.Sprintf(", such as %q; remove it for the default, %s", s.usual, s.usual)
 			}
 			if _, err := Registries(text).Parse(); name == registriesName && err != nil {
 				errs = append(errs, field.Invalid(at, field.OmitValueType{}, must+": "+err.Error()))
 				continue
 			}
 			errs = append(errs, field.Invalid(at, text, must))
+		} else if name == nodePortAddressesName && slices.ContainsFunc(Networks(text).Prefixes(), matchesNothing) {
+			errs = append(errs, field.Invalid(at, text, "0.0.0.0 and :: match no address; for all addresses, write 0.0.0.0/0 or ::/0"))
 		}
 	}
 	if s := Of(m); s.APIAddress.IsValid() && s.LoadBalancerAddresses.Contains(s.APIAddress) {
