@@ -214,8 +214,8 @@ func (c instance) meets(condition string, waited time.Duration) (bool, error) {
 	crashLoops := exit != nil && c.waitingReason() == "CrashLoopBackOff"
 	crashed := c.isOver() || crashLoops
 	switch {
-	case c.obstacle() != "":
-		return false, nil
+	case condition == types.ServiceConditionStarted && exit != nil && c.obstacle() != "":
+		return false, c.restartFailure(waited)
 	case condition == types.ServiceConditionStarted:
 		return c.status.State.Running != nil || exit != nil, nil
 	case condition == types.ServiceConditionCompletedSuccessfully && waited > completionLimit:
@@ -250,9 +250,8 @@ func (c instance) startFailure(waited time.Duration) error {
 		}
 	}
 	blocked := c.pod.Spec.NodeName == "" || c.waitingReason() == "CreateContainerConfigError"
-	hasRun := c.status.State.Running != nil || c.exit() != nil
 	switch {
-	case hasRun && c.obstacle() == "":
+	case c.status.State.Running != nil || c.exit() != nil:
 		return nil
 	case podstate.Done(c.pod):
 		return fmt.Errorf("cannot start: %s %s", c.pod.Status.Reason, report.InComposeTerms(c.pod.Status.Message))
@@ -261,6 +260,15 @@ func (c instance) startFailure(waited time.Duration) error {
 	default:
 		return nil
 	}
+}
+
+// restartFailure returns an error once a container that has run before has had its time to get past an obstacle. The limit is short,
+// because the services that depend on the container may be stopped meanwhile.
+func (c instance) restartFailure(waited time.Duration) error {
+	if waited <= placementLimit {
+		return nil
+	}
+	return fmt.Errorf("cannot restart: %s; see `wherry why %s`", c.obstacle(), c.Name)
 }
 
 func (c instance) waitingReason() string {

@@ -57,25 +57,36 @@ func TestWaitForADiskIsNamed(t *testing.T) {
 		name        string
 		conditions  []corev1.PodCondition
 		state, last corev1.ContainerState
+		limit       time.Duration
 	}{
-		{name: "first start", conditions: setUp, state: waiting("ContainerCreating", "")},
-		{name: "with hooks", conditions: setUp, state: waiting("PodInitializing", "")},
-		{name: "after a power cut", conditions: setUp, state: killed},
-		{name: "restart", state: waiting("CreateContainerConfigError", cause), last: killed},
+		{name: "first start", conditions: setUp, state: waiting("ContainerCreating", ""), limit: startLimit},
+		{name: "with hooks", conditions: setUp, state: waiting("PodInitializing", ""), limit: startLimit},
+		{name: "after a power cut", conditions: setUp, state: killed, limit: placementLimit},
+		{name: "restart", state: waiting("CreateContainerConfigError", cause), last: killed, limit: placementLimit},
 	} {
 		status := corev1.ContainerStatus{State: tt.state, LastTerminationState: tt.last}
 		c := instance{status: status, pod: &corev1.Pod{
-			Spec:   corev1.PodSpec{NodeName: "n1", RestartPolicy: corev1.RestartPolicyAlways},
+			Spec:   corev1.PodSpec{NodeName: "n1", RestartPolicy: corev1.RestartPolicyAlways, Containers: []corev1.Container{{}}},
 			Status: corev1.PodStatus{Phase: corev1.PodRunning, Conditions: tt.conditions},
 		}}
-		if met, err := c.meets(types.ServiceConditionStarted, 0); met || err != nil {
-			t.Errorf("%s: the result is %v and %v, want a longer wait", tt.name, met, err)
+		texts := []string{c.delay(), new(Project).describe(c, time.Now()).Status}
+		for _, condition := range []string{types.ServiceConditionStarted, cameUp} {
+			if met, err := new(starter).meets(c, condition, tt.limit); met || err != nil {
+				t.Errorf("%s, %s: the result is %v and %v, want a longer wait", tt.name, condition, met, err)
+			}
+			_, err := new(starter).meets(c, condition, tt.limit+time.Second)
+			texts = append(texts, fmt.Sprint(err))
 		}
-		_, err := c.meets(types.ServiceConditionStarted, startLimit+time.Second)
-		row := new(Project).describe(c, time.Now())
-		for _, text := range []string{c.delay(), row.Status, fmt.Sprint(err)} {
+		for _, text := range texts {
 			if !strings.Contains(text, cause) {
 				t.Errorf("%s: %q does not name the disk", tt.name, text)
+			}
+		}
+		c.pod.Spec.RestartPolicy = corev1.RestartPolicyNever
+		for _, state := range []corev1.ContainerState{killed, {Running: &corev1.ContainerStateRunning{}}} {
+			c.status.State = state
+			if got := c.obstacle(); got != "" {
+				t.Errorf("%s: no run is due in the state %v, but the obstacle is %q", tt.name, state, got)
 			}
 		}
 	}

@@ -235,6 +235,9 @@ func (s *starter) meets(c instance, condition string, waited time.Duration) (boo
 		return false, err
 	}
 	if exit := c.exit(); exit != nil && !c.isOver() {
+		if c.obstacle() != "" {
+			return false, c.restartFailure(waited)
+		}
 		loops := c.status.RestartCount >= maxRestarts && waited >= maxRestarts*s.SteadyTime
 		if loops || waited > startLimit {
 			return false, fmt.Errorf("keeps exiting (%d)", exit.ExitCode)
