@@ -22,7 +22,7 @@ const (
 )
 
 // act takes a step. A failure is recorded in the state, so that the next plan backs off before it
-// retries the step. Work that continues in the background gets ctx, all other work has stepTimeout.
+// retries the step. Work that continues in the background gets ctx, all other work has stepTimeout or startTimeout.
 func (w *Worker) act(ctx context.Context, s step) error {
 	stepCtx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()

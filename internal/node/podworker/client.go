@@ -24,7 +24,7 @@ type awaitedClient struct {
 // StartForClient starts a container that waits for a client to attach; the caller must attach next. It does nothing for other
 // containers.
 func (w *Worker) StartForClient(ctx context.Context, container string) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*stepTimeout)
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout+startTimeout)
 	defer cancel()
 	started := make(chan error, 1)
 	w.tasks.send(ctx, func() {

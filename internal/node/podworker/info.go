@@ -29,7 +29,7 @@ type Info struct {
 // Info returns the state of a container; if the name is empty, only the pod's fields are set. It waits for
 // the worker's current step, such as the start of another container, which can take long on a busy node.
 func (w *Worker) Info(ctx context.Context, container string) (Info, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*stepTimeout)
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout+startTimeout)
 	defer cancel()
 	got := make(chan *Info, 1)
 	w.tasks.send(ctx, func() { got <- w.record.info(container) })

@@ -17,8 +17,8 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
-// startTimeout limits the runtime's start of a container, without the wait for a slot. It is well above the shim's own limit: the shim
-// completes an abandoned start, and the next attempt then kills that container.
+// startTimeout limits the runtime's start of a container, without the wait for a slot. It must be well above launchTimeout of
+// podshim. Otherwise noded abandons starts that the shim completes, and the next attempt kills those containers.
 const startTimeout = 2 * time.Minute
 
 // starter starts the runs of a pod's containers, and records how they ended.
