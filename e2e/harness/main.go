@@ -131,8 +131,8 @@ func prepare(ctx context.Context) (err error) {
 	}
 	// Parallel tests mostly wait for work in the hosts, so run more of them than there are processors.
 	parallel := min(2*runtime.NumCPU(), 6)
-	// Three members would take half of an emulated processor, and containers would not start within their time limit.
-	if os.Getenv("WHERRY_EMULATED") != "" {
+	// The suite cgroup2 sets this in its guest, where three members would take half of the emulated processor.
+	if os.Getenv("WHERRY_ONE_CORE") != "" {
 		parallel = 1
 		Members = Members[:1]
 	}

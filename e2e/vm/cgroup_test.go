@@ -51,7 +51,7 @@ func TestCgroupV2(t *testing.T) {
 	for _, tests := range cgroupTests {
 		t.Run(path.Base(tests.pkg), func(t *testing.T) {
 			names := strings.Fields(tests.names)
-			script := fmt.Sprintf("cd /mnt/%s && CI=true WHERRY_EMULATED=1 TMPDIR=/scratch WHERRY_BIN=/mnt/bin WHERRY_TOOLS=/mnt/tools "+
+			script := fmt.Sprintf("cd /mnt/%s && CI=true WHERRY_ONE_CORE=1 TMPDIR=/scratch WHERRY_BIN=/mnt/bin WHERRY_TOOLS=/mnt/tools "+
 				"./test -test.v -test.run '^(%s)$' %s", tests.pkg, strings.Join(names, "|"), tests.flags)
 			out := m.of(t).runWithin(4*patience, script)
 			t.Log(out)

@@ -19,11 +19,11 @@ func (t troubledPod) missingDisk(message string) *Finding {
 		Reason: "DiskNotMounted",
 		Since:  t.stuckSince(),
 		Cause:  fmt.Sprintf("it waits for the disk at %q, which is not mounted", disk.MountPoint),
-		Advice: "To start without the disk's data, " + disk.Removal() + ". Otherwise connect the disk, and mount it",
+		Advice: "If the disk is gone for good, " + disk.Removal() + " to start without its data. Otherwise connect it, and mount it",
 	}
 	switch point := remedy.Path(disk.MountPoint); {
 	case !point.Valid(): // a node's text is not safe in a command
-		f.Advice += "; unless fstab mounts it at boot, replace -a by its path"
+		f.Advice += " by its path. If fstab mounts it at boot, this works too"
 		f.Remedy = remedy.On(node, "sudo mount -a")
 	case disk.ByUnit:
 		f.Remedy = remedy.On(node, "sudo systemctl start %s", point)

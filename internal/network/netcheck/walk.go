@@ -112,16 +112,16 @@ func (w *walk) toPod(ctx context.Context, t Target, a netip.AddrPort) Verdict {
 		}
 		return fullSize(ctx, w.pod, a.Addr())
 	case t.Node == w.Name:
-		return failed("firewall: %s does not forward packets between its own pods (%v); %s", w.Name, err, openChain("forward"))
+		return failed("firewall: %s does not forward packets between its own pods (%v); %s", w.Name, err, chainRemedy("forward"))
 	case !slices.ContainsFunc(t.Addresses, func(a netip.Addr) bool { return w.host.ping(ctx, a, smallPacket) == nil }):
 		return failed("node to node: %s itself is not reachable", t.Node)
 	}
 	return failed("firewall: %s is reachable, but its pod is not (%v); allow forwarding on both nodes, "+
-		"and the pod range or VXLAN (UDP 8472) between them; %s", t.Node, err, openChain("forward"))
+		"and the pod range or VXLAN (UDP 8472) between them; %s", t.Node, err, chainRemedy("forward"))
 }
 
-// openChain returns the remedy for a hand-written firewall. noded itself finds only the chains that drop packets by default.
-func openChain(hook string) string {
+// chainRemedy returns the remedy for a hand-written firewall. noded itself finds only the chains that drop packets by default.
+func chainRemedy(hook string) string {
 	return fmt.Sprintf("in an nftables table of your own, begin the %s chain with `%s`", hook, network.PassRule())
 }
 
@@ -169,7 +169,7 @@ func (w *walk) toDNS(ctx context.Context, server netip.AddrPort) Verdict {
 	if _, err := w.host.resolve(ctx, server, name); err != nil {
 		return failed("DNS server: it does not resolve %s (%v); see noded's log", name, err)
 	}
-	return failed("firewall: the DNS server answers the node, but not its pods (%v); %s", err, openChain("input"))
+	return failed("firewall: the DNS server answers the node, but not its pods (%v); %s", err, chainRemedy("input"))
 }
 
 func (w *walk) toResolver(ctx context.Context, server netip.AddrPort) Verdict {
@@ -226,7 +226,7 @@ func (w *walk) leaving(to netip.AddrPort, probe func(origin) error) Verdict {
 	}
 	switch err := probe(w.host); {
 	case err == nil:
-		return failed("firewall: the node reaches %v, but its pods do not (%v); %s", to, fromPod, openChain("forward"))
+		return failed("firewall: the node reaches %v, but its pods do not (%v); %s", to, fromPod, chainRemedy("forward"))
 	case errors.Is(err, unix.ENETUNREACH):
 		return failed("route: the node has no route to %v", to.Addr())
 	default:

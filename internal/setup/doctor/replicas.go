@@ -22,7 +22,7 @@ func (e *exam) replicas() {
 	const purpose = "replicated claims"
 	missing := e.files.missing([]string{"drbdsetup", "drbdmeta"}, "/usr/sbin", "/sbin", "/usr/bin", "/usr/local/sbin")
 	if len(missing) > 0 {
-		e.warn("this machine lacks %s, which %s need: install drbd-utils; apt's --no-install-recommends leaves out its mail server",
+		e.warn("this machine lacks %s, which %s need: install drbd-utils, with --no-install-recommends to avoid a mail server",
 			strings.Join(missing, " and "), purpose)
 	}
 	k := describeKernel(e.files)
