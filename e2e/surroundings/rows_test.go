@@ -142,6 +142,8 @@ func rows() []row {
 			router: "ip link set eth0 mtu 1280",
 			member: "ip link set eth0 mtu 1280",
 			node:   "ip link set eth0 mtu 1280",
+			// Path MTU discovery hides a wrong MTU from the connections, so look at the route to the Services, which has the pods' MTU.
+			holds: `await sh -c "ip route show table all | grep -w 'mtu 1230'"`,
 		},
 	}
 }
