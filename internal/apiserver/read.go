@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -21,6 +22,12 @@ func (s *Server) Get(ctx context.Context, u api.User, t api.Target, o api.GetOpt
 		return api.Value{}, err
 	}
 	v, err := s.get(ctx, u, k, t, o)
+	// A node may ask for a missing object, which may have been created for another node while the read waited.
+	if _, isNode := authz.NodeName(u); isNode && err == nil {
+		if err := s.Authorize(u, t, "get"); err != nil {
+			return api.Value{}, err
+		}
+	}
 	if err == nil && k.Deprecated != "" {
 		v.Warnings = append(v.Warnings, k.Deprecated)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -68,7 +69,31 @@ func (s *Server) Watch(ctx context.Context, u api.User, t api.Target, o api.Watc
 	if requested.As != nil {
 		out = shownStream{out, requested, s.codec}
 	}
+	if _, isNode := authz.NodeName(u); isNode {
+		out = nodeStream{out, func() error {
+			_, err := s.authorizedKindOfList(u, t, o.Selection, "watch")
+			return err
+		}}
+	}
 	return out, nil
+}
+
+// nodeStream authorizes each batch of events, since the rights of a node end with its pods.
+type nodeStream struct {
+	api.Stream
+	authorize func() error
+}
+
+// Next implements api.Stream.
+func (s nodeStream) Next(ctx context.Context) ([]api.WatchEvent, error) {
+	events, err := s.Stream.Next(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.authorize(); err != nil {
+		return nil, err
+	}
+	return events, nil
 }
 
 // customStream ends a watch when its kind is no longer served.
