@@ -54,6 +54,8 @@ func TestTokensEndWithTheKeyOfTheirNode(t *testing.T) {
 	replace := b.replacing(node, "replaced")
 	must(b.join(replace, newJoiner(replace, node, "replaced")))
 	tokens["successor"] = issue["replaced"]()
+	must(b.store.Commit(ctx, store.Command{Changes: []store.Change{{Op: store.Delete, Key: api.Key{Resource: "nodes", Name: "removed"}}}}))
+	tokens["issued without a Node"] = issue["removed"]()
 	must(b.admin().RemoveNode(ctx, &wherryv1.RemoveNodeRequest{Name: "removed"}))
 	takeover := must(cluster.Revoke([]cluster.LocalNode{{Name: "revoked", Key: keys["revoked"]}}))
 	must(b.store.Commit(ctx, store.Command{Changes: takeover}))

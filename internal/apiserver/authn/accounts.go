@@ -391,7 +391,9 @@ func userOf(c satoken.Claims) api.User {
 	}
 	if b.Node != nil {
 		u.Extra[extraNodeName] = []string{b.Node.Name}
-		u.Extra[extraNodeUID] = []string{b.Node.UID}
+		if b.Node.UID != "" {
+			u.Extra[extraNodeUID] = []string{b.Node.UID}
+		}
 	}
 	return u
 }
@@ -472,9 +474,20 @@ func bind(snap *store.Snapshot, account *corev1.ServiceAccount, on *authenticati
 			return apierr.BadRequest("cannot bind token for serviceaccount %q to pod running with different serviceaccount name.",
 				account.Name)
 		}
-		if node, ok := snap.Get(api.Key{Resource: "nodes", Name: pod.Spec.NodeName}); ok && pod.Spec.NodeName != "" {
-			b.Node = &satoken.Ref{Name: pod.Spec.NodeName, UID: node.UID}
-		}
+		b.Node = nodeOf(snap, pod)
 	}
 	return nil
+}
+
+// nodeOf returns nil for a pod without a node. The result lacks the UID if the Node is missing: the token must still end with the
+// machine's key.
+func nodeOf(snap *store.Snapshot, pod *corev1.Pod) *satoken.Ref {
+	if pod.Spec.NodeName == "" {
+		return nil
+	}
+	ref := &satoken.Ref{Name: pod.Spec.NodeName}
+	if node, ok := snap.Get(api.Key{Resource: "nodes", Name: ref.Name}); ok {
+		ref.UID = node.UID
+	}
+	return ref
 }

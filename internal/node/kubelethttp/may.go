@@ -168,7 +168,7 @@ func (g *guard) holder(cfg Config, r *http.Request, token string) (authenticatio
 			return none, apierr.Unavailable("cannot verify the token: the API is unavailable: %v", err)
 		}
 		if !answer.Status.Authenticated {
-			return none, apierr.New(apierr.ErrUnauthorized, "Unauthorized: %s", answer.Status.Error)
+			return none, apierr.Unauthorized("Unauthorized") // the reason would help to forge a token
 		}
 		return answer.Status.User, nil
 	})
