@@ -22,6 +22,7 @@ func (s *Server) record(c *call) {
 	in := audit.Call{
 		ID: c.reply.w.Header().Get("Audit-Id"), URI: c.r.URL.RequestURI(), Verb: strings.ToLower(c.r.Method),
 		User: c.user, Received: c.began, Path: c.r.URL.Path,
+		WithoutRole: s.cfg.HasRole != nil && !s.cfg.HasRole(c.user),
 	}
 	if c.path.resource {
 		in.Target = &c.path.Target

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
 	"github.com/wherry-project/wherry/internal/kubeapi"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -148,4 +149,31 @@ func auditPolicy(t *testing.T, rules string) *audit.Policy {
 		t.Fatal(err)
 	}
 	return p
+}
+
+func TestRequestsWithoutARoleLeaveSmallEvents(t *testing.T) {
+	log := &auditLog{}
+	c := start(t, options{config: func(cfg *kubeapi.Config) {
+		cfg.Audit = audit.New(log, audit.AllMetadata(), slog.New(slog.DiscardHandler))
+		cfg.HasRole = func(api.User) bool { return false }
+	}})
+	client := c.client(t, nil).CoreV1().RESTClient()
+	long := strings.Repeat("x", 15_000)
+	for _, r := range []struct{ mark, method, uri string }{
+		{"first", "GET", "/api/v1/first?a=" + long},
+		{"second", "GET", "/api/v1/namespaces/second/pods/" + long},
+		{"third", long, "/third"},
+	} {
+		if err := client.Verb(r.method).RequestURI(r.uri).Do(t.Context()).Error(); err == nil {
+			t.Errorf("the %s request has succeeded", r.mark)
+		}
+		log.has(t, r.mark, `"stage":"ResponseComplete"`)
+	}
+	log.mu.Lock()
+	defer log.mu.Unlock()
+	for line := range strings.Lines(log.b.String()) {
+		if len(line) > 6000 {
+			t.Errorf("an event has %d bytes, want at most 6000: %.300s", len(line), line)
+		}
+	}
 }

@@ -78,6 +78,8 @@ type Call struct {
 	SourceIPs []string
 	UserAgent string
 	Received  time.Time
+	// WithoutRole cuts the URI. That of other users stays complete, since it has the command of an exec.
+	WithoutRole bool
 }
 
 // Entry is the audit entry of one request. A nil Entry ignores all calls. It is
@@ -160,12 +162,15 @@ func (l *Log) Begin(c Call) *Entry {
 		return nil
 	}
 	e := &Entry{l: l, d: d, event: event{
-		Kind: "Event", APIVersion: Group, Level: d.Level, AuditID: c.ID, RequestURI: c.URI, Verb: c.Verb,
+		Kind: "Event", APIVersion: Group, Level: d.Level, AuditID: c.ID, RequestURI: c.URI, Verb: clip(c.Verb),
 		User:      infoOf(real),
 		SourceIPs: c.SourceIPs,
 		UserAgent: clip(c.UserAgent),
 		Received:  metav1.NewMicroTime(c.Received),
 	}}
+	if c.WithoutRole {
+		e.event.RequestURI = clip(c.URI)
+	}
 	if c.User.By != nil {
 		e.event.ImpersonatedUser = new(infoOf(c.User))
 	}
@@ -181,7 +186,7 @@ func (l *Log) Begin(c Call) *Entry {
 	return e
 }
 
-// maxName bounds the user agent and each name in an event, in bytes. Anyone can send megabytes, which take six times as much in JSON.
+// maxName bounds the user agent, each name and each message in an event, in bytes. Anyone can send megabytes, which take six times as much in JSON.
 const maxName = 1024
 
 func clip(name string) string { return strings.ToValidUTF8(name[:min(len(name), maxName)], "") }
@@ -306,8 +311,25 @@ func (e *Entry) Complete(st metav1.Status) {
 	if e.secret() && !e.d.Level.GreaterOrEqual(Request) {
 		st = withoutText(st)
 	}
-	e.event.ResponseStatus = &st
+	e.event.ResponseStatus = clipped(st)
 	e.write(auditapi.StageResponseComplete)
+}
+
+// clipped bounds the texts of a status, which can quote the request.
+func clipped(st metav1.Status) *metav1.Status {
+	const maxCauses = 10
+	out := st.DeepCopy()
+	out.Message = clip(out.Message)
+	if d := out.Details; d != nil {
+		d.Name = clip(d.Name)
+		d.Group = clip(d.Group)
+		d.Kind = clip(d.Kind)
+		d.Causes = d.Causes[:min(len(d.Causes), maxCauses)]
+		for i, c := range d.Causes {
+			d.Causes[i] = metav1.StatusCause{Type: c.Type, Message: clip(c.Message), Field: clip(c.Field)}
+		}
+	}
+	return out
 }
 
 // secret reports whether the request is about confidential data.
