@@ -48,6 +48,9 @@ func TestStepsInOrder(t *testing.T) {
 	b.apply(&routing.Route{RedirectToHTTPS: true, Target: r.Target})
 	equal(t, "HTTPS", b.get("https://a.test/x").result(), "web")
 	equal(t, "ACME", b.get("http://a.test/.well-known/acme-challenge/x").result(), "web")
+	equal(t, "a script below ACME", b.get("http://a.test/.well-known/acme-challenge/x/y.php").result(), "308")
+	equal(t, "ACME with a query", b.get("http://a.test/.well-known/acme-challenge/x?do=admin").result(), "308")
+	equal(t, "a POST to ACME", b.do(http.MethodPost, "http://a.test/.well-known/acme-challenge/x", nil).result(), "308")
 	equal(t, "out of ACME", b.get("http://a.test/.well-known/acme-challenge/../x").result(), "308")
 	equal(t, "forged scheme", b.get("http://a.test/", "X-Forwarded-Proto: https").result(), "308")
 }

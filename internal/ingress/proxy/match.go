@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
@@ -110,8 +111,8 @@ type matcher struct {
 
 	steps     int  // of all namespaces
 	exhausted bool // some namespace has exhausted its meter
-	// passed is the first protected route that the request misses only in our reading of its method, headers or query.
-	passed *route
+	// passed has the protected routes that the request misses only in our reading of its method, headers or query.
+	passed []*route
 	// These are filled on demand.
 	joined, query map[string]string
 	unclear       map[fieldName]bool
@@ -126,65 +127,87 @@ var errAmbiguousRequest = errors.New("backends could read the method, a header o
 func (m *matcher) route(path urlpath.Path) (*route, error) {
 	used := meters{}
 	r, err := resolve(path, func(reading string) (*route, error) {
-		for h := range m.listener.hostsOf(m.name) {
-			if r := h.first(reading, func(r *route) bool { return m.accepts(r, reading, used) }); r != nil {
-				return r, nil
-			}
-		}
-		if m.exhausted {
+		r, certain := m.find(reading, used)
+		if !certain && m.exhausted { // the search may have skipped a protected route
 			return nil, errTooCostly
 		}
-		return nil, nil
+		return r, nil
 	})
-	if r == nil || m.passed == nil {
-		return r, err
-	}
-	// The backend might take the request for one of the passed route, whose protection it would then have evaded.
-	protectedBySameObject := r.Source == m.passed.Source && r.protects()
-	if !protectedBySameObject {
+	// The backend might take the request for one of a passed route, whose protection it would then have evaded.
+	if r != nil && slices.ContainsFunc(m.passed, func(p *route) bool { return !r.protectsLike(p) }) {
 		return nil, errAmbiguousRequest
 	}
 	return r, err
 }
 
-func (m *matcher) accepts(r *route, path string, used meters) bool {
+// fit says in whose reading a request matches a route.
+type fit int
+
+const (
+	inNoReading fit = iota
+	inAnotherReading
+	inOurReading
+	inAllReadings
+)
+
+// find returns the first route that matches in our reading, or nil. It adds to m.passed until a route matches in all readings.
+// certain means that the winner itself does.
+func (m *matcher) find(path string, used meters) (winner *route, certain bool) {
+	endsSearch := func(r *route) bool {
+		f := m.fit(r, path, used)
+		switch {
+		case f >= inOurReading && winner == nil:
+			winner = r
+			certain = f == inAllReadings
+		case f != inNoReading && r.protects():
+			m.passed = append(m.passed, r)
+		}
+		return f == inAllReadings
+	}
+	for h := range m.listener.hostsOf(m.name) {
+		if h.first(path, endsSearch) != nil {
+			break
+		}
+	}
+	return winner, certain
+}
+
+// fit returns inAnotherReading only for a protected route, which the request must not get around.
+func (m *matcher) fit(r *route, path string, used meters) fit {
 	namespace := r.Source.Namespace
 	if r.regexp == nil && !r.matches(path, nil) {
-		return false
+		return inNoReading
 	}
 	if m.exhausted && used[namespace].used > maxSteps { // a skipped route might have protected the request
-		return false
+		return inNoReading
 	}
 	c := r.Conditions
 	if c != nil && c.GRPC && !isGRPC(m.request) {
-		return false
+		return inNoReading
 	}
-	certain := c == nil || c.Method == "" || c.Method == m.request.Method
-	if !certain {
-		// A near miss counts only for a protected route, which the request must not get around.
-		nearMiss := r.protects() && passesFor(m.request.Method, c.Method)
-		if !nearMiss {
-			return false
+	f := inAllReadings
+	if c != nil && c.Method != "" && c.Method != m.request.Method {
+		if !r.protects() || !passesFor(m.request.Method, c.Method) {
+			return inNoReading
 		}
+		f = inAnotherReading
 	}
 	if r.regexp != nil && !m.matches(r.regexp, path, namespace, used) {
-		return false
+		return inNoReading
 	}
 	for i := range r.values {
-		v := &r.values[i]
-		if m.hasValue(v, namespace, used) {
-			continue
+		switch v := &r.values[i]; {
+		case m.hasValue(v, namespace, used):
+			if m.isUnclear(v) {
+				f = min(f, inOurReading)
+			}
+		case r.protects() && m.isUnclear(v):
+			f = inAnotherReading
+		default:
+			return inNoReading
 		}
-		nearMiss := r.protects() && m.isUnclear(v)
-		if !nearMiss {
-			return false
-		}
-		certain = false
 	}
-	if !certain && m.passed == nil {
-		m.passed = r
-	}
-	return certain
+	return f
 }
 
 // hasValue reports whether the request has the header or the parameter, with a value that matches.
@@ -212,7 +235,7 @@ type fieldName struct {
 }
 
 // isUnclear reports whether backends disagree about the value of a header or a parameter of the request: it is repeated, has
-// a look-alike, or is next to a semicolon, which some take for a separator.
+// a look-alike, a malformed escape or a line end, or is next to a semicolon, which some take for a separator.
 func (m *matcher) isUnclear(v *valueMatch) bool {
 	if m.unclear == nil {
 		m.unclear = unclearFields(m.request)
@@ -238,8 +261,10 @@ func unclearFields(r *http.Request) map[fieldName]bool {
 	for pair := range strings.SplitSeq(r.URL.RawQuery, "&") {
 		divided := strings.Contains(pair, ";")
 		for part := range strings.SplitSeq(pair, ";") {
-			name, _, _ := strings.Cut(part, "=")
-			add(fieldName{decodeQuery(name), true}, divided)
+			name, value, _ := strings.Cut(part, "=")
+			decoded, err := url.QueryUnescape(value)
+			odd := err != nil || strings.Contains(decoded, "\n")
+			add(fieldName{decodeQuery(name), true}, divided || odd)
 		}
 	}
 	return fields

@@ -132,9 +132,11 @@ func (q *request) withQuery(path string) string {
 	return path + "?" + q.in.URL.RawQuery
 }
 
-// isChallenge reports whether every reading of the path belongs to ACME's HTTP-01.
+// isChallenge reports whether a request can be nothing but one of ACME's HTTP-01 (RFC 8555, section 8.3).
 func (q *request) isChallenge() bool {
-	return strings.HasPrefix(q.path.Decoded, "/.well-known/acme-challenge/") && !q.path.Irregular()
+	token, found := strings.CutPrefix(q.path.Decoded, "/.well-known/acme-challenge/")
+	plainGet := q.in.Method == http.MethodGet && q.in.URL.RawQuery == "" && !q.isUpgrade()
+	return found && plainGet && !strings.ContainsAny(token, "/.;") && !q.path.Irregular()
 }
 
 // isUpgrade reports whether the client asks for a protocol, such as WebSocket, to which the endpoint may switch.

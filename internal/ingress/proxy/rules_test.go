@@ -64,7 +64,17 @@ func TestAmbiguousRequestDoesNotPassAProtectedRoute(t *testing.T) {
 		return r
 	}
 	admin := []routing.ValueMatch{{Name: "X-Do", Value: "admin"}}
+	view := func(path string) *routing.Route {
+		r := rule(path, b.echo("open"))
+		r.Conditions = &routing.Conditions{Query: []routing.ValueMatch{{Name: "X-Do", Value: "view"}}}
+		return r
+	}
+	weaker := protected("/weaker", routing.Conditions{})
+	weaker.Allow = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
 	b.serveRules(
+		view("/later"), protected("/later", routing.Conditions{Query: admin}),
+		view("/rest"), protected("/rest", routing.Conditions{}), view("/free"),
+		protected("/weaker", routing.Conditions{Query: admin}), weaker,
 		protected("/post", routing.Conditions{Method: "POST"}), protected("/get", routing.Conditions{Method: "GET"}),
 		protected("/query", routing.Conditions{Query: admin}), protected("/header", routing.Conditions{Headers: admin}),
 		protected("/both", routing.Conditions{Method: "POST", Headers: admin}),
@@ -77,7 +87,10 @@ func TestAmbiguousRequestDoesNotPassAProtectedRoute(t *testing.T) {
 		{"GET", "/query?X-Do=x&a=1&a=2;3", "", "open"},
 		{"GET", "/header", "X-Do: admin|X-Do: admin", "400"}, {"GET", "/header", "X_Do: admin", "400"},
 		{"GET", "/header", "X-Do: x|A_B: 1|C: 1|C: 2", "open"}, {"GET", "/both", "X_Do: admin", "open"},
-		{"GET", "/own?X-Do=x&X-Do=admin", "", "403"},
+		{"GET", "/own?X-Do=x&X-Do=admin", "", "403"}, {"GET", "/weaker?X-Do=x&X-Do=admin", "", "400"},
+		{"GET", "/later?X-Do=view&X-Do=admin", "", "400"}, {"GET", "/rest?X-Do=view&X-Do=admin", "", "400"},
+		{"GET", "/rest?X-Do=view", "", "open"}, {"GET", "/free?X-Do=view&X-Do=admin", "", "open"},
+		{"GET", "/query?X-Do=admin%0a", "", "400"}, {"GET", "/query?X-Do=%61dmin%", "", "400"},
 	} {
 		a := b.do(c.method, "http://a.test"+c.target, nil, strings.Split(c.headers, "|")...)
 		equal(t, fmt.Sprint(c), a.result(), c.want)
