@@ -200,7 +200,6 @@ func (b *gatewayBuilder) warnOfOpenListener(r *route, shared *routing.Route, lis
 		return
 	}
 	hasAllowList := func(r *routing.Route) bool { return len(r.Allow) > 0 }
-	redirects := func(r *routing.Route) bool { return r.RedirectToHTTPS }
 	demands := func(l *gateways.Listener, has func(*routing.Route) bool) bool {
 		return has(shared) || slices.ContainsFunc(b.listeners[l].guards, func(g *guard) bool { return has(&g.route) })
 	}
@@ -211,7 +210,7 @@ func (b *gatewayBuilder) warnOfOpenListener(r *route, shared *routing.Route, lis
 			case b.listeners[l] == nil:
 			case demands(l, protection):
 				with = l
-			case l.Protocol != routing.ListenerHTTP || !demands(l, redirects):
+			default: // also with a redirect to HTTPS, which ACME's challenges and trusted proxies pass
 				without = l
 			}
 		}

@@ -20,6 +20,7 @@ import (
 const createService = "create it in the Ingress's namespace"
 
 type backendRef struct {
+	from      string // the namespace of the referring object, against whose limit a new backend counts
 	namespace string
 	networkingv1.IngressServiceBackend
 }
@@ -53,7 +54,10 @@ func (s *backendSet) backend(namespace string, spec *networkingv1.IngressBackend
 	if spec.Service == nil {
 		return backend{fault: "a backend of the type resource is not supported", remedy: "name a Service"}
 	}
-	ref := backendRef{namespace, *spec.Service}
+	return s.find(backendRef{namespace, namespace, *spec.Service})
+}
+
+func (s *backendSet) find(ref backendRef) backend {
 	out, ok := s.byRef[ref]
 	if !ok {
 		out = s.resolve(ref)
@@ -93,7 +97,7 @@ func (s *backendSet) resolve(ref backendRef) backend {
 	default:
 		list = endpoints(svc, port.Name, s.objects.Slices(ref.namespace, ref.Name))
 	}
-	if !s.budget.reserve(ref.namespace, backendSize+len(list)*endpointSize) {
+	if !s.budget.reserve(ref.from, backendSize+len(list)*endpointSize) {
 		return backend{key: key, fault: "the Service " + ref.Name + " is not used: " + tooLarge, remedy: "remove some"}
 	}
 	s.byKey[key] = &routing.Backend{Endpoints: list, External: external}

@@ -111,6 +111,9 @@ func (b *build) fill(old map[string]string) map[string]string {
 		b.addIngresses(e)
 	}
 	b.gateways.addGateways(b.in.entrances)
+	for _, e := range b.in.entrances {
+		b.withholdForeignHosts(e)
+	}
 	b.addClassNames()
 	b.config.KeyPairs = b.certificates.byKey
 	return record

@@ -180,7 +180,8 @@ func (b *gatewayBuilder) warnOwners(guests guestListeners) {
 
 // withholdForeignHosts adds an empty host to an entrance for each name that is served elsewhere, if another namespace's wildcard or
 // catch-all Ingress would get its requests here. Public DNS often leads all names of a domain to one entrance.
-func (b *build) withholdForeignHosts(e *entrance, local *hostOwners) {
+// The Config must have all other hosts.
+func (b *build) withholdForeignHosts(e *entrance) {
 	takers := map[string][]string{} // namespaces, by wildcard or AnyHost
 	note := func(host, namespace string) {
 		if !isExact(host) && b.owners.grant(host, namespace, nil) >= mayServe && !slices.Contains(takers[host], namespace) {
@@ -201,19 +202,20 @@ func (b *build) withholdForeignHosts(e *entrance, local *hostOwners) {
 	routed := map[string]bool{} // by the entrance's Gateway, where a host of the Ingresses would hide the route
 	for _, r := range b.in.routes {
 		for _, p := range r.places {
-			if p.listener.Gateway == e.resolved && b.owners.servable(r, p) {
+			key := routing.HostKey(p.listener.Socket.PodPort, p.listener.Hostname, p.host)
+			if p.listener.Gateway == e.resolved && b.config.Hosts[key] != nil {
 				routed[p.host] = true
 			}
 		}
 	}
 	for name, h := range b.owners.hosts {
-		servedHere := local.hosts[name] != nil && !local.hosts[name].routesOnly
+		servedHere := b.config.Hosts[e.prefix+name] != nil
 		if servedHere || routed[name] || !isExact(name) {
 			continue
 		}
 		refused := func(namespace string) bool { return b.owners.grant(name, namespace, nil) == noRight }
 		if slices.ContainsFunc(takers[routing.WildcardOf(name)], refused) || slices.ContainsFunc(takers[routing.AnyHost], refused) {
-			local.hosts[name] = &host{Host: &routing.Host{Namespaces: h.Namespaces}, name: name, owner: h.owner}
+			b.config.Hosts[e.prefix+name] = &routing.Host{Namespaces: h.Namespaces}
 		}
 	}
 }

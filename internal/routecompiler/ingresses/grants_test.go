@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -176,6 +177,46 @@ func TestOlderGuestDisplacesNoListenerThatTheOwnerUses(t *testing.T) {
 		c.apply(setOf("b", listener)...)
 		if got := servers(c.settle().Config, shopHost); got != "80:a" {
 			t.Errorf("%+v: the host goes to %q, want 80:a", tt, got)
+		}
+	}
+}
+
+func TestRefusedRouteGivesAWildcardNoForeignHost(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.apply(edge("{name: http, port: 80, protocol: HTTP, " + fromAll + "}"))
+	c.settings("{ingress-gateway: net/edge}")
+	class := &networkingv1.IngressClass{ObjectMeta: c.meta("/inside"), Spec: networkingv1.IngressClassSpec{Controller: Controller}}
+	class.Annotations = states{"metallb.io/loadBalancerIPs": "10.0.0.9"}
+	c.classes = append(c.classes, class)
+	c.ingress("a/nas", "nas.shop.home.arpa/ web", "kubernetes.io/ingress.class: inside")
+	c.ingress("b/all", "*.shop.home.arpa/ web")
+	c.apply("HTTPRoute b/broken: " + onEdge + ", hostnames: [nas.shop.home.arpa], " +
+		"rules: [{matches: [{path: {type: RegularExpression, value: '('}}], " + toWeb + "}]")
+	if h := c.settle().Config.Hosts["nas.shop.home.arpa"]; h == nil || !slices.Equal(h.Namespaces, []string{"a"}) {
+		t.Errorf("the default entrance has the host %+v, want an empty host of the namespace a", h)
+	}
+}
+
+func TestGrantedBackendsCountForTheirRoute(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.apply(edge("{name: http, port: 80, protocol: HTTP, " + fromAll + "}"))
+	c.service("b/all", "{clusterIP: None, selector: {"+projects.ServiceLabel+": x}}", "{endpoints: [{addresses: [10.0.0.1]}]}")
+	c.apply(`ReferenceGrant b/g: from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: a}], to: [{group: "", kind: Service}]`)
+	for route := range 130 {
+		var rules strings.Builder
+		for rule := range 16 {
+			rules.WriteString("{backendRefs: [")
+			for ref := range 16 {
+				fmt.Fprintf(&rules, "{name: all, namespace: b, port: %d},", 1+route*256+rule*16+ref)
+			}
+			rules.WriteString("]},")
+		}
+		c.apply(fmt.Sprintf("HTTPRoute a/r%d: %s, hostnames: [a.test], rules: [%s]", route, onEdge, &rules))
+	}
+	c.apply("HTTPRoute b/victim: " + onEdge + ", hostnames: [b.test], rules: [{" + toWeb + "}]")
+	for _, p := range c.compiler.Compile(c).Problems {
+		if p.Object.GetNamespace() == "b" {
+			t.Errorf("the owner of the Service has a problem: %s", p.Message)
 		}
 	}
 }

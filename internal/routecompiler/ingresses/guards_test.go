@@ -144,7 +144,7 @@ func TestAWayAroundAListenersProtectionIsReported(t *testing.T) {
 		{"a list", onB + list, plainApp, true},
 		{"a list is no login", onB + singleSignOn, annotatedApp(list), true},
 		{"the route's own login", onB + singleSignOn, annotatedApp(singleSignOn), false},
-		{"a redirect to HTTPS", onB + singleSignOn + ", a.listener.wherry.dev/force-ssl-redirect: 'true'", plainApp, false},
+		{"a redirect to HTTPS", onB + singleSignOn + ", a.listener.wherry.dev/force-ssl-redirect: 'true'", plainApp, true},
 		{"both listeners by name", onB + singleSignOn, strings.Replace(plainApp, onEdge, both, 1), false},
 		{"all listeners", singleSignOn, plainApp, false},
 	} {

@@ -132,8 +132,8 @@ func (b *gatewayBuilder) reference(r *route, ref gatewayv1.BackendObjectReferenc
 	if fault.Exists() {
 		return fail(fault)
 	}
-	target := b.backends.backend(key.Namespace, &networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: key.Name,
-		Port: networkingv1.ServiceBackendPort{Number: *ref.Port}}})
+	service := networkingv1.IngressServiceBackend{Name: key.Name, Port: networkingv1.ServiceBackendPort{Number: *ref.Port}}
+	target := b.backends.find(backendRef{r.Namespace, key.Namespace, service})
 	if target.fault != "" {
 		if target.remedy == createService {
 			target.remedy = "create it in the namespace " + key.Namespace
@@ -163,7 +163,7 @@ func (b *gatewayBuilder) reference(r *route, ref gatewayv1.BackendObjectReferenc
 	}
 	// A backend without TLS answers 500, and an invalid policy has a Problem of its own.
 	if backend := b.backends.byKey[target.key]; backend.TLS == nil && policy.Valid() {
-		if !b.budget.reserve(key.Namespace, policy.Size()) {
+		if !b.budget.reserve(r.Namespace, policy.Size()) {
 			return fail(routes.Faultf(reasonLimit, "the BackendTLSPolicy %s is not applied, so %s: %s; remove some", policy.Object.Name,
 				effect, tooLarge))
 		}
