@@ -3,6 +3,7 @@ package apiserver_test
 import (
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -353,5 +354,52 @@ spec: {hard: {local.storageclass.storage.k8s.io/requests.storage: 1Gi}}}`))
 spec: {storageClassName: local-path, accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}}`)
 	if err == nil || !strings.Contains(err.Error(), "exceeded quota") {
 		t.Errorf("a claim of the class local-path beyond the quota of local: got %v, want a refusal", err)
+	}
+}
+
+func TestNoPodUnderAQuotaRunsWithoutLimit(t *testing.T) {
+	const refusal = "must specify limits.memory for: c"
+	c := local(t)
+	c.must(c.create("resourcequotas", "demo", `{metadata: {name: q}, spec: {hard: {limits.memory: 1Gi}}}`))
+	create := func(ofPod, ofContainer string) (api.Value, error) {
+		return c.create("pods", "demo",
+			`{metadata: {generateName: p}, spec: {`+ofPod+` containers: [{name: c, image: a:1, resources: {`+ofContainer+`}}]}}`)
+	}
+	_, err := create("", "limits: {memory: 0}")
+	wantsForbidden(t, err, refusal)
+	_, err = create("resources: {requests: {cpu: 1m}},", "")
+	wantsForbidden(t, err, refusal)
+	c.must(create("resources: {limits: {memory: 64Mi}},", ""))
+
+	pod := c.must(create("", "requests: {cpu: 1m, memory: 0}, limits: {memory: 64Mi}")).(*corev1.Pod).DeepCopy()
+	pod.Spec.Containers[0].Resources.Limits[corev1.ResourceMemory] = resource.Quantity{}
+	_, err = c.update("pods", pod, "resize")
+	wantsForbidden(t, err, refusal)
+}
+
+func TestExampleConfinesATenant(t *testing.T) {
+	c := local(t)
+	example, err := os.ReadFile("../../examples/tenant.yaml")
+	wants(t, err, nil, "")
+	documents := strings.Split(string(example), "---\n")
+	for i, resource := range []string{"resourcequotas", "resourcequotas", "resourcequotas", "limitranges"} {
+		c.must(c.create(resource, "demo", documents[i]))
+	}
+	create := func(spec string) (api.Value, error) {
+		return c.create("pods", "demo", `{metadata: {generateName: p}, spec: {containers: [{name: c, image: a:1}], `+spec+`}}`)
+	}
+	c.must(create(""))
+	_, err = create("priorityClassName: system-node-critical")
+	wantsForbidden(t, err, "no-priority")
+	_, err = create(`affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution:
+		[{labelSelector: {}, namespaceSelector: {}, topologyKey: kubernetes.io/hostname}]}}`)
+	wantsForbidden(t, err, "no-affinity-to-others")
+}
+
+// wantsForbidden fails unless err is a refusal whose message contains a text.
+func wantsForbidden(t *testing.T, err error, text string) {
+	t.Helper()
+	if !errors.Is(err, apierr.ErrForbidden) || !strings.Contains(err.Error(), text) {
+		t.Errorf("got %v, want Forbidden with %q", err, text)
 	}
 }

@@ -103,6 +103,9 @@ func changeUsage(r *Request, namespace string) ([]store.Change, error) {
 		if r.Kind.KeyResource() == quotas && r.Old != nil && r.Old.GetUID() == q.UID {
 			continue // the quota itself, which recount handles
 		}
+		if err := checkSpecified(r, q); err != nil {
+			return nil, err
+		}
 		now := uses(q, r.Kind.KeyResource(), r.Object)
 		before := uses(q, r.Kind.KeyResource(), r.Old)
 		if r.Old != nil && maps.Equal(now, before) {
@@ -142,15 +145,25 @@ func withoutNamesake(r *Request, q *corev1.ResourceQuota, used map[string]int64)
 	return rest
 }
 
+// checkSpecified refuses a new pod that lacks a request or a limit that a quota counts, and a resize that would make a pod lack one.
+func checkSpecified(r *Request, q *corev1.ResourceQuota) error {
+	pod, isPod := r.Object.(*corev1.Pod)
+	old, isUpdate := r.Old.(*corev1.Pod)
+	if !isPod || !inScope(q, pod) {
+		return nil
+	}
+	if isUpdate && (r.Subresource != "resize" || unspecified(q, old) != "") { // the pod may be older than the quota
+		return nil
+	}
+	if missing := unspecified(q, pod); missing != "" {
+		return apierr.Forbidden("pods", pod.Name, errors.New(messages.QuotaUnspecified(q.Name, missing)))
+	}
+	return nil
+}
+
 // charge returns the amounts that r adds to a quota's counters, or an error if the quota refuses the
 // write. now and before are the usages of the new and the old object.
 func charge(r *Request, q *corev1.ResourceQuota, used map[string]int64, now, before map[corev1.ResourceName]int64) ([]store.Amount, error) {
-	pod, isPod := r.Object.(*corev1.Pod)
-	if isPod && r.Old == nil && inScope(q, pod) {
-		if missing := unspecified(q, pod); missing != "" {
-			return nil, errors.New(messages.QuotaUnspecified(q.Name, missing))
-		}
-	}
 	var add []store.Amount
 	var requested, has, limited []string
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {
@@ -161,6 +174,7 @@ func charge(r *Request, q *corev1.ResourceQuota, used map[string]int64, now, bef
 		}
 		hard := q.Spec.Hard[name]
 		most := amount(name, hard)
+		_, isPod := r.Object.(*corev1.Pod)
 		if isPod && r.Subresource == "status" {
 			most = math.MaxInt64 // a node may report a resize that has been taken back since; refusing the report would free nothing
 		}

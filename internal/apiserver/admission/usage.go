@@ -145,12 +145,9 @@ func claimUsage(c *corev1.PersistentVolumeClaim) corev1.ResourceList {
 	return used
 }
 
-// unspecified lists the cpu and memory requests and limits that a quota requires but a new pod's
-// containers do not set.
+// unspecified lists the cpu and memory requests and limits that a quota requires but a pod does not set. Unlike in Kubernetes,
+// a limit of 0 counts as missing, since the pod would run without a limit.
 func unspecified(q *corev1.ResourceQuota, p *corev1.Pod) string {
-	if r := p.Spec.Resources; r != nil && len(r.Requests)+len(r.Limits) > 0 {
-		return ""
-	}
 	var missing []string
 	for _, name := range podspec.ResourceNames(q.Spec.Hard) {
 		base, limit := strings.CutPrefix(string(name), limits)
@@ -158,13 +155,21 @@ func unspecified(q *corev1.ResourceQuota, p *corev1.Pod) string {
 		if base != string(corev1.ResourceCPU) && base != string(corev1.ResourceMemory) {
 			continue
 		}
+		sets := func(r *corev1.ResourceRequirements) bool {
+			if limit {
+				return !r.Limits.Name(corev1.ResourceName(base), resource.DecimalSI).IsZero()
+			}
+			_, ok := r.Requests[corev1.ResourceName(base)]
+			return ok
+		}
+		if r := p.Spec.Resources; r != nil && len(r.Requests)+len(r.Limits) > 0 {
+			if !limit || sets(r) {
+				continue
+			}
+		}
 		var names []string
 		for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
-			set := c.Resources.Requests
-			if limit {
-				set = c.Resources.Limits
-			}
-			if _, ok := set[corev1.ResourceName(base)]; !ok {
+			if !sets(&c.Resources) {
 				names = append(names, c.Name)
 			}
 		}
