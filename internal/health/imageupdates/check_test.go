@@ -3,6 +3,7 @@ package imageupdates
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -92,6 +93,20 @@ func TestEachNamespaceUsesOnlyItsOwnSecrets(t *testing.T) {
 		c.complete(deployment("d/account", "app:1"))
 		c.expect("findings", c.outdated(),
 			"owner/main; major 2", "plain/main; denied", "guesser/main; denied", "borrower/main; denied", "account/main; major 2")
+	})
+}
+
+func TestPullSecretsAreLimited(t *testing.T) {
+	inCluster(t, func(c *testCluster) {
+		c.fault = func(_ context.Context, _ string, configs [][]byte) *internalv1.RegistryFailure {
+			return &internalv1.RegistryFailure{Message: fmt.Sprint(len(configs), " secrets")}
+		}
+		c.push("app:1")
+		meta := metav1.ObjectMeta{Namespace: "a", Name: "default"}
+		c.put(&corev1.Secret{ObjectMeta: meta, Data: map[string][]byte{corev1.DockerConfigJsonKey: []byte("{}")}})
+		c.put(&corev1.ServiceAccount{ObjectMeta: meta, ImagePullSecrets: slices.Repeat([]corev1.LocalObjectReference{{Name: meta.Name}}, 1000)})
+		c.complete(deployment("a/web", "app:1"))
+		c.expect("findings", c.outdated(), "web/main; 100 secrets")
 	})
 }
 

@@ -39,7 +39,8 @@ const (
 	// maxImageBytes limits the name of an image, whose syntax allows a registry of any length. A record that is too large for the
 	// store would stop the checks and updates of all namespaces.
 	maxImageBytes = 1024
-	// maxCredentialBytes limits the pull secrets that a request carries.
+	// maxPullSecrets and maxCredentialBytes limit the pull secrets that a request carries.
+	maxPullSecrets     = 100
 	maxCredentialBytes = 256 << 10
 )
 
@@ -236,7 +237,7 @@ func (w *workload) credentials() credentials {
 	}
 	var c credentials
 	size := 0
-	for _, name := range names {
+	for _, name := range names[:min(len(names), maxPullSecrets)] {
 		secret, exists := inNamespace("secrets", name.Name).(*corev1.Secret)
 		if !exists {
 			continue

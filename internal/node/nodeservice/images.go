@@ -183,14 +183,17 @@ func (s Images) VerifyImages(ctx context.Context, r *internalv1.NodeVerifyImages
 
 // loginsFor returns the logins of the pods that name an image.
 func (s Images) loginsFor(img images.Image) (logins []images.Auth) {
+	seen := map[api.Key]bool{}
 	for _, pod := range s.Pods() {
 		if !slices.ContainsFunc(podstate.Images(pod), img.Called) {
 			continue
 		}
 		for _, ref := range pod.Spec.ImagePullSecrets {
-			if secret, ok := s.Object(api.Key{Resource: "secrets", Namespace: pod.Namespace, Name: ref.Name}).(*corev1.Secret); ok {
+			key := api.Key{Resource: "secrets", Namespace: pod.Namespace, Name: ref.Name}
+			if secret, ok := s.Object(key).(*corev1.Secret); ok && !seen[key] {
+				seen[key] = true
 				auths, _ := podworker.Logins(secret) // the pod's Events report a malformed Secret
-				logins = append(logins, slices.DeleteFunc(auths, func(a images.Auth) bool { return slices.Contains(logins, a) })...)
+				logins = append(logins, auths...)
 			}
 		}
 	}
