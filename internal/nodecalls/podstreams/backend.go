@@ -17,8 +17,10 @@ import (
 
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -165,10 +167,14 @@ func (s *Streams) serviceBackend(snap *store.Snapshot, namespace, name, port str
 		}
 	}
 	if chosen.Node == "" { // not a pod of this cluster: any node may be able to reach the address
-		nodes := s.Nodes.Nodes()
+		// The node sees the traffic, so it must be one that the administrator trusts with any pod.
+		nodes := filter.Slice(s.Nodes.Nodes(), func(name string) bool {
+			n, _ := snap.Lookup(api.Key{Resource: "nodes", Name: name}).(*corev1.Node)
+			return new(placement.Needs).On(n).Stays()
+		})
 		if len(nodes) == 0 {
-			return api.Backend{}, apierr.Unavailable("no node has a session with this control plane member, so it cannot reach service %q",
-				name)
+			return api.Backend{}, apierr.Unavailable("no node without a NoExecute taint has a session with this control plane member, "+
+				"so it cannot reach service %q", name)
 		}
 		chosen.Node = nodes[rand.IntN(len(nodes))]
 	}

@@ -277,3 +277,20 @@ func carry(stream internalv1.Node_DialServer, address string) error {
 	_, err = io.Copy(bytestream.Writer(func(b []byte) error { return stream.Send(&internalv1.DialResponse{Data: b}) }), conn)
 	return err
 }
+
+func TestTaintedNodeCarriesNoTrafficOfOthers(t *testing.T) {
+	s, put := newStore(t)
+	meta := metav1.ObjectMeta{Namespace: "d", Name: "nas", Labels: map[string]string{discoveryv1.LabelServiceName: "nas"}}
+	put(&corev1.Service{ObjectMeta: meta})
+	put(&discoveryv1.EndpointSlice{
+		ObjectMeta: meta,
+		Ports:      []discoveryv1.EndpointPort{{Port: new(int32(443))}},
+		Endpoints:  []discoveryv1.Endpoint{{Addresses: []string{"192.0.2.9"}}},
+	})
+	taints := []corev1.Taint{{Key: "untrusted", Effect: corev1.TaintEffectNoExecute}}
+	put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}, Spec: corev1.NodeSpec{Taints: taints}})
+	streams := &podstreams.Streams{Store: s, Nodes: oneNode{}}
+	if b, err := streams.Backend(t.Context(), "services", "d", "nas", ""); err == nil || !strings.Contains(err.Error(), "NoExecute") {
+		t.Errorf("got the backend %+v and %v, want an error about the taint", b, err)
+	}
+}
