@@ -402,3 +402,17 @@ func TestNodeCannotProlongADeletion(t *testing.T) {
 	wants(t, asNode.Delete(t.Context(), key, grace(30)), nil, "")
 	wants(t, asNode.Delete(t.Context(), key, grace(0)), nil, "")
 }
+
+func TestNodeCannotTakeAnotherNodesTunnel(t *testing.T) {
+	c := local(t)
+	report := func(name, ip string) error {
+		n := wanted(name, nil)
+		_, err := c.api.As(node(name)).RegisterNode(t.Context(), n.DeepCopy())
+		wants(t, err, nil, "")
+		n.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: ip}}
+		return c.api.As(node(name)).ReportNode(t.Context(), n)
+	}
+	wants(t, report("victim", "fd00:2::a:e543"), nil, "")
+	wants(t, report("honest", "fd00:3::1"), nil, "")
+	wantsForbidden(t, report("liar", "fd00:3::14:2649"), "the same MAC address") // the hashes begin with the same 40 bits
+}

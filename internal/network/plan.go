@@ -2,13 +2,13 @@ package network
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"fmt"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
 
+	"github.com/wherry-project/wherry/internal/base/derivedmac"
 	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/network/nft"
 )
@@ -95,7 +95,7 @@ func plan(cfg Config, k kernelState) (wanted, error) {
 	}
 	if slices.ContainsFunc(w.addresses, func(a link.Address) bool { return a.Link == viaVXLAN }) {
 		w.vxlan = &device{
-			mac: nodeMAC(w.tunnel), mtu: inner,
+			mac: derivedmac.Node(w.tunnel), mtu: inner,
 			spec: link.VXLAN{VNI: cfg.VNI, Port: cfg.VXLANPort, Local: w.tunnel, Device: k.underlay(uplink, w.remote)},
 		}
 	}
@@ -166,7 +166,7 @@ func (w *wanted) addPeer(cfg Config, k kernelState, own netip.Prefix, p Peer) er
 		return nil
 	}
 	w.remote = append(w.remote, end)
-	mac := nodeMAC(end)
+	mac := derivedmac.Node(end)
 	w.forwards = append(w.forwards, link.Forward{Link: viaVXLAN, MAC: mac, Host: end})
 	for _, r := range p.PodCIDRs {
 		// No link has the gateway's address. For IPv6, the kernel allows such a gateway only if it is link-local.
@@ -252,22 +252,6 @@ func (k kernelState) podLinks() map[int]bool {
 }
 
 func host(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
-
-// nodeMAC returns the hardware address of a node's VXLAN device. It is derived from the node's
-// address, so every node can compute it.
-func nodeMAC(a netip.Addr) net.HardwareAddr { return macOf(0x0e, a) }
-
-// podMAC returns the hardware address of a pod's link.
-func podMAC(a netip.Addr) net.HardwareAddr { return macOf(0x0a, a) }
-
-func macOf(first byte, a netip.Addr) net.HardwareAddr {
-	if a.Is6() {
-		sum := sha256.Sum256(a.AsSlice())
-		return append(net.HardwareAddr{first}, sum[:5]...)
-	}
-	b := a.As4()
-	return net.HardwareAddr{first, 0x57, b[0], b[1], b[2], b[3]}
-}
 
 // gatewayMAC returns the hardware address of the node's end of every pod link. Each link is a
 // segment of its own, so they can all have the same address.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/derivedmac"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/netns"
 	"github.com/wherry-project/wherry/internal/network/link"
@@ -158,7 +159,7 @@ func (n *Network) build(ctx context.Context, p Pod, owner netns.IDs, set setting
 		return err
 	}
 	defer inner.Close()
-	mac := podMAC(p.Addresses[0])
+	mac := derivedmac.Pod(p.Addresses[0])
 	veth := link.Veth{
 		Name: p.Link, Peer: podLink, MAC: gatewayMAC(), PeerMAC: mac, MTU: set.mtu, PeerNetNSHandle: inner, Up: true,
 	}

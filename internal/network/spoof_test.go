@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/derivedmac"
 	"github.com/wherry-project/wherry/internal/netns"
 	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/network/nft"
@@ -155,7 +156,7 @@ func TestSpoof(t *testing.T) {
 	server = l.receive(ns, ":67")
 	l.sendRaw(a, unix.ETH_P_IP, udp4("0.0.0.0:68", "255.255.255.255:67", "no address"))
 	request := []byte{0, 1, 8, 0, 6, 4, 0, 1} // ARP: who has the node's address?
-	request = append(append(request, podMAC(a.Addresses[0])...), 10, 0, 0, 77)
+	request = append(append(request, derivedmac.Pod(a.Addresses[0])...), 10, 0, 0, 77)
 	request = append(append(request, make([]byte, 6)...), 10, 0, 0, 1)
 	l.sendRaw(a, unix.ETH_P_ARP, request)
 	l.send(a.NetNS, a.Addresses[0].String(), "10.0.0.1:67", []byte("honest"))
@@ -231,7 +232,7 @@ func TestForgedVXLAN(t *testing.T) {
 		{a.NetNS, "10.0.0.2:8472"}, {a.NetNS, "10.96.1.1:80"}, {a.NetNS, "10.0.0.2:30000"}, {out, "10.0.0.1:30000"},
 	} {
 		forged := []byte{8, 0, 0, 0, 0, defaultVNI >> 8, defaultVNI & 0xff, 0}
-		forged = append(append(forged, nodeMAC(addr("10.0.0.2"))...), nodeMAC(addr("10.0.0.1"))...)
+		forged = append(append(forged, derivedmac.Node(addr("10.0.0.2"))...), derivedmac.Node(addr("10.0.0.1"))...)
 		forged = append(append(forged, 8, 0), udp4("10.244.1.99:1", victim.Addresses[0].String()+":80", "forged by "+way.to)...)
 		l.send(way.from, "", way.to, forged)
 		l.send(a.NetNS, "", victim.Addresses[0].String()+":80", []byte("honest"))

@@ -17,6 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/alloc"
+	"github.com/wherry-project/wherry/internal/base/derivedmac"
 	"github.com/wherry-project/wherry/internal/nodeapi/registration"
 	"github.com/wherry-project/wherry/internal/settings"
 	"github.com/wherry-project/wherry/internal/store"
@@ -68,8 +69,20 @@ func ownNode(r *Request) error {
 		if owner := cmp.Or(rangeOwner(r.Snapshot, ip), balancerOwner(r.Snapshot, ip)); owner != "" {
 			return fmt.Errorf("report %s in status.addresses: the address belongs to %s; give the node another address", ip, owner)
 		}
+		if takesTunnel(r.Snapshot, ip) {
+			return fmt.Errorf("report %s in status.addresses: it gives the same MAC address for VXLAN as another node's; "+
+				"give the node another address", ip)
+		}
 	}
 	return nil
+}
+
+// takesTunnel reports whether a node with an address would get the VXLAN packets for a node with another address.
+func takesTunnel(s *store.Snapshot, ip netip.Addr) bool {
+	return ip.Is6() && anyNodeHas(s, func(address string) bool {
+		other, err := netip.ParseAddr(address)
+		return err == nil && other != ip && slices.Equal(derivedmac.Node(other), derivedmac.Node(ip))
+	})
 }
 
 // isCanonical reports whether text is the usual notation of ip. Another notation would escape comparisons, and would make the
