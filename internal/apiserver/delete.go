@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -13,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/seconds"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -127,7 +127,7 @@ func (s *storeWriter) mark(k *api.Kind, obj api.Object, o metav1.DeleteOptions) 
 	if k.Grace != nil {
 		grace = k.Grace(obj, o.GracePeriodSeconds)
 	}
-	due := metav1.Time{Time: timestamp(s.now()).Add(time.Duration(grace) * time.Second)}
+	due := metav1.Time{Time: timestamp(s.now()).Add(seconds.Duration(grace))}
 	obj.SetDeletionTimestamp(&due)
 	obj.SetDeletionGracePeriodSeconds(&grace)
 	if k.OnDelete != nil {
@@ -156,11 +156,13 @@ func (s *storeWriter) shorten(obj api.Object, asked *int64) bool {
 	// The new deadline counts from the start of the deletion, but is never in the
 	// past.
 	now := timestamp(s.now())
-	due := metav1.Time{Time: obj.GetDeletionTimestamp().Add(time.Duration(grace-*had) * time.Second)}
+	due := metav1.Time{Time: obj.GetDeletionTimestamp().Add(seconds.Duration(grace) - seconds.Duration(*had))}
 	if due.Before(&now) {
 		due = now
 	}
-	obj.SetDeletionTimestamp(&due)
+	if due.Before(obj.GetDeletionTimestamp()) { // a later deadline would make the tokens of an overdue pod valid again
+		obj.SetDeletionTimestamp(&due)
+	}
 	obj.SetDeletionGracePeriodSeconds(&grace)
 	return true
 }

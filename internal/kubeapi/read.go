@@ -3,10 +3,10 @@ package kubeapi
 import (
 	"context"
 	"net/http"
-	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/seconds"
 	"github.com/wherry-project/wherry/internal/kubeapi/render"
 )
 
@@ -52,7 +52,7 @@ func (h *objectHandler) list(c *call) error {
 	ctx := c.r.Context()
 	if o.TimeoutSeconds != nil && *o.TimeoutSeconds > 0 && *o.TimeoutSeconds < 3600 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Duration(*o.TimeoutSeconds)*time.Second)
+		ctx, cancel = context.WithTimeout(ctx, seconds.Duration(*o.TimeoutSeconds))
 		defer cancel()
 	}
 	page, err := h.api.List(ctx, c.user, c.path.Target, api.ListOptions{

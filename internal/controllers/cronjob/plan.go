@@ -15,9 +15,9 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/kinds/batch"
+	"github.com/wherry-project/wherry/internal/base/seconds"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/reconcile/owner"
-	"github.com/wherry-project/wherry/internal/reconcile/workload"
 )
 
 // margin delays the next plan past the scheduled time, to tolerate small clock corrections.
@@ -148,7 +148,7 @@ func (p *planner) start(schedule cron.Schedule) {
 	}
 	p.do.requeueAfter = schedule.Next(from).Sub(p.now) + margin
 	if s := spec.StartingDeadlineSeconds; s != nil && missed > 0 {
-		window := workload.Seconds(*s)
+		window := seconds.Duration(*s)
 		if at.Add(window).Before(p.now) {
 			p.event(corev1.EventTypeWarning, "MissSchedule", "Missed scheduled time to start a job: "+at.UTC().Format(time.RFC1123Z))
 			return

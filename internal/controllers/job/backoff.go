@@ -7,6 +7,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/seconds"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
@@ -69,7 +70,7 @@ func endTime(p *corev1.Pod) time.Time {
 	case p.DeletionTimestamp != nil:
 		grace := time.Duration(0)
 		if s := p.DeletionGracePeriodSeconds; s != nil {
-			grace = time.Duration(*s) * time.Second
+			grace = seconds.Duration(*s)
 		}
 		return p.DeletionTimestamp.Add(-grace)
 	case ready != nil && ready.Status == corev1.ConditionFalse && !ready.LastTransitionTime.IsZero():

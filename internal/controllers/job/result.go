@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
-	"github.com/wherry-project/wherry/internal/reconcile/workload"
+	"github.com/wherry-project/wherry/internal/base/seconds"
 )
 
 // result returns the condition that decides how the job ends, or nil if it
@@ -84,7 +84,7 @@ func (p *planner) expired() bool {
 		return false
 	}
 	started := p.dates.Past(string(p.job.UID), p.do.status.StartTime.Time, p.now)
-	left := started.Add(workload.Seconds(*p.spec.ActiveDeadlineSeconds)).Sub(p.now)
+	left := started.Add(seconds.Duration(*p.spec.ActiveDeadlineSeconds)).Sub(p.now)
 	p.look(left)
 	return left <= 0
 }

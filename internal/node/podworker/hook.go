@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/wherry-project/wherry/internal/base/seconds"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/probes"
 	"github.com/wherry-project/wherry/internal/runtime"
@@ -117,7 +118,7 @@ func (r hookRunner) hook(
 		}
 	case h.Sleep != nil:
 		return func(ctx context.Context) error {
-			if !wake.Sleep(ctx, time.Duration(h.Sleep.Seconds)*time.Second) {
+			if !wake.Sleep(ctx, seconds.Duration(h.Sleep.Seconds)) {
 				return ctx.Err()
 			}
 			return nil

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 )
@@ -43,5 +44,37 @@ func TestConcurrentPullsAreLimited(t *testing.T) {
 		if got := plan(p, s, now); got.kind != want {
 			t.Errorf("during %d pulls: got the step %q, want %q", running, got.kind, want)
 		}
+	}
+}
+
+func TestForcedDeletionEndsAnyPodSoon(t *testing.T) {
+	for _, tt := range []struct {
+		name     string
+		sidecars int
+		grace    int64
+		deadline *int64
+	}{
+		{"many sidecars", 50, 30, nil},
+		{"a grace period that overflows", 1, 1 << 54, new(int64(5))},
+	} {
+		inBubble(t, func(b *bed) {
+			p := podOf(corev1.RestartPolicyAlways, con("a", "deaf"))
+			for i := range tt.sidecars {
+				p.Spec.InitContainers = append(p.Spec.InitContainers, side(fmt.Sprint("s", i), "deaf"))
+			}
+			p.Spec.TerminationGracePeriodSeconds = &tt.grace
+			p.Spec.ActiveDeadlineSeconds = tt.deadline
+			if period := podGrace(p, &state{}); period < 30*time.Second {
+				t.Errorf("%s: the grace period is %v", tt.name, period)
+			}
+			w := b.run(p)
+			time.Sleep(10 * time.Minute)
+			w.Want(nil)
+			select {
+			case <-w.Freed():
+			case <-time.After(10 * time.Second):
+				t.Errorf("%s: the pod still runs after 10 s", tt.name)
+			}
+		})
 	}
 }

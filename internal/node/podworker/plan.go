@@ -10,6 +10,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/base/seconds"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
@@ -113,7 +114,7 @@ func deadline(pod *corev1.Pod, s *state) time.Time {
 	if pod.Spec.ActiveDeadlineSeconds == nil {
 		return time.Time{}
 	}
-	return s.activeSince.Add(time.Duration(*pod.Spec.ActiveDeadlineSeconds) * time.Second)
+	return s.activeSince.Add(seconds.Duration(*pod.Spec.ActiveDeadlineSeconds))
 }
 
 // live returns the next step of a pod that should run.
@@ -399,7 +400,12 @@ func end(pod *corev1.Pod, s *state, now time.Time) step {
 		}
 		busy = busy || c.stopping != nil
 	}
-	for i := len(pod.Spec.InitContainers) - 1; i >= 0 && !busy; i-- {
+	// No quota counts an orphan, and an evicted pod must make room soon, so their sidecars do not each get a grace period of their own.
+	inOrder := !s.orphan && !s.hurried
+	for i := len(pod.Spec.InitContainers) - 1; i >= 0; i-- {
+		if busy && inOrder {
+			break
+		}
 		c := s.containers[pod.Spec.InitContainers[i].Name]
 		if mustStop(c, hurry) {
 			return step{kind: stop, container: c.name}
@@ -444,14 +450,14 @@ func podGrace(pod *corev1.Pod, s *state) time.Duration {
 	if s.orphan {
 		return shortGrace
 	}
-	seconds := int64(corev1.DefaultTerminationGracePeriodSeconds)
+	period := int64(corev1.DefaultTerminationGracePeriodSeconds)
 	if g := pod.Spec.TerminationGracePeriodSeconds; g != nil {
-		seconds = *g
+		period = *g
 	}
 	if g := pod.DeletionGracePeriodSeconds; g != nil && pod.DeletionTimestamp != nil {
-		seconds = *g
+		period = *g
 	}
-	return time.Duration(max(seconds, 1)) * time.Second
+	return seconds.Duration(max(period, 1))
 }
 
 // restartDelay returns the delay before a container's start after n consecutive failures. A Compose service waits from two seconds to

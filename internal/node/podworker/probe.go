@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/base/seconds"
 	"github.com/wherry-project/wherry/internal/node/probes"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
@@ -185,7 +186,7 @@ func (r *prober) recordOutcome(
 		}
 		c.kill = &kill{message: message}
 		if probe.TerminationGracePeriodSeconds != nil {
-			c.kill.grace = new(time.Duration(max(*probe.TerminationGracePeriodSeconds, 1)) * time.Second)
+			c.kill.grace = new(seconds.Duration(max(*probe.TerminationGracePeriodSeconds, 1)))
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/seconds"
 	"github.com/wherry-project/wherry/internal/reconcile"
 )
 
@@ -31,7 +32,7 @@ func ToleratedUntil(tolerations []corev1.Toleration, taints []corev1.Taint, now 
 			if tol.TolerationSeconds == nil {
 				continue
 			}
-			end := added.Add(Seconds(max(*tol.TolerationSeconds, 0)))
+			end := added.Add(seconds.Duration(max(*tol.TolerationSeconds, 0)))
 			if !limited || end.Before(at) {
 				at = end
 				limited = true

@@ -17,7 +17,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -142,9 +141,6 @@ func split(pods []*corev1.Pod, first func(*corev1.Pod) bool) (yes, no []*corev1.
 	}
 	return yes, no
 }
-
-// Seconds converts a number of seconds in an object. It limits it to 68 years, so that it cannot overflow.
-func Seconds(n int64) time.Duration { return time.Duration(min(n, math.MaxInt32)) * time.Second }
 
 // Active returns the pods that are neither done nor terminating.
 func (s *Sync[T]) Active() []*corev1.Pod {

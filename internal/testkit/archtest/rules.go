@@ -102,7 +102,7 @@ func Wherry() Rules {
 		Layers: []string{
 			`base/atomicfile base/beneath base/bytestream base/cache base/certparse base/connlimit base/crontab base/keyed
 			base/filecopy base/filter base/guard base/imagetag base/messages base/mounts base/prototime base/quantities base/safeyaml
-			base/derivedmac base/drbdversion base/filetree base/wallclock base/wake base/writable routing
+			base/derivedmac base/drbdversion base/filetree base/seconds base/wallclock base/wake base/writable routing
 			routecompiler/gateways/protections api/jobs api/projects routecompiler/memo volumestate/replicas routecompiler/patterns
 			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names cli/compose/project`,
 			`base/fstab`,
