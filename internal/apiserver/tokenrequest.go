@@ -65,6 +65,11 @@ func (i *tokenIssuer) requestToken(
 	if err := i.ownPod(snap, u, t, r); err != nil {
 		return api.Value{}, err
 	}
+	if node, isNode := authz.NodeName(u); isNode {
+		if err := i.tokens.CheckRequester(snap, node, u); err != nil {
+			return api.Value{}, err
+		}
+	}
 	if err := i.tokens.Issue(snap, account, r); err != nil {
 		return api.Value{}, err
 	}

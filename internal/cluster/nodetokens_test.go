@@ -1,7 +1,11 @@
 package cluster_test
 
 import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
 	"testing"
+	"time"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -9,7 +13,9 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
@@ -68,5 +74,58 @@ func TestTokensEndWithTheKeyOfTheirNode(t *testing.T) {
 		if err := accounts.StillValid(token); (err == nil) != valid {
 			t.Errorf("%s: an open stream: %v, want valid = %t", name, err, valid)
 		}
+	}
+}
+
+// tokenServer returns an API server that issues tokens, and follows the bed's clock.
+func (b *bed) tokenServer() (*apiserver.Server, *authn.Accounts) {
+	config := authn.AccountsConfig{State: b.store, Issuer: "https://a.test", NodeKey: cluster.NodeKey, Now: b.clock.Now}
+	accounts := authn.NewAccounts(config)
+	if err := accounts.MaintainKeys(b.t.Context(), b.store); err != nil {
+		b.t.Fatal(err)
+	}
+	return apiserver.New(apiserver.Config{Store: b.store, Codec: b.api.Codec(), Tokens: accounts, Now: b.clock.Now}), accounts
+}
+
+func TestRequestInFlightGivesAReplacedNodeNoToken(t *testing.T) {
+	b := newBed(t)
+	ctx := t.Context()
+	server, accounts := b.tokenServer()
+	certificate := b.joinNode(b.token(node, 0), "n").self.Certificate
+	b.podToken(accounts, "n")
+	user := must(b.users.User(ctx, &tls.ConnectionState{PeerCertificates: []*x509.Certificate{certificate}}, ""))
+	pod := must(b.store.Snapshot(ctx, store.At{})).Lookup(api.Key{Resource: "pods", Namespace: "default", Name: "n"})
+	request := func() error {
+		r := &authenticationv1.TokenRequest{}
+		r.Spec.BoundObjectRef = &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Pod", Name: "n", UID: pod.GetUID()}
+		at := api.Target{Version: "v1", Resource: "serviceaccounts", Namespace: "default", Name: "n", Subresource: "token"}
+		_, err := server.Create(ctx, user, at, r, api.WriteOptions{})
+		return err
+	}
+	if err := request(); err != nil {
+		t.Fatal(err)
+	}
+	replace := b.replacing(node, "n")
+	must(b.join(replace, newJoiner(replace, node, "n")))
+	if err := request(); !errors.Is(err, apierr.ErrUnauthorized) {
+		t.Errorf("after the replacement, the request gives %v, want Unauthorized", err)
+	}
+}
+
+func TestRepeatedDeletionRevivesNoToken(t *testing.T) {
+	b := newBed(t)
+	server, accounts := b.tokenServer()
+	b.joinNode(b.token(node, 0), "n")
+	token := b.podToken(accounts, "n")()
+	asNode := server.As(api.User{Name: "system:node:n", Groups: []string{pki.NodesGroup}})
+	pod := api.Key{Resource: "pods", Namespace: "default", Name: "n"}
+	for _, grace := range []int64{30, 29} {
+		b.clock.Add(time.Hour)
+		if err := asNode.Delete(t.Context(), pod, *metav1.NewDeleteOptions(grace)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := accounts.User(t.Context(), token); err == nil {
+		t.Error("the token is valid an hour after its pod's first deletion")
 	}
 }

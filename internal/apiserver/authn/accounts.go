@@ -375,6 +375,16 @@ func (a *Accounts) checkNodeKey(snap *store.Snapshot, b satoken.Bound) error {
 	return err
 }
 
+// CheckRequester refuses a node that was removed or replaced after its request had been authenticated. Issue would bind its token to
+// the successor's key, or to none.
+func (a *Accounts) CheckRequester(snap *store.Snapshot, node string, u api.User) error {
+	err := a.checkNodeKey(snap, satoken.Bound{Node: &satoken.Ref{Name: node}, NodeKey: u.UID})
+	if errors.Is(err, errRevoked) {
+		return apierr.New(apierr.ErrUnauthorized, "Unauthorized: %w", err)
+	}
+	return err
+}
+
 func userOf(c satoken.Claims) api.User {
 	b := c.Bound
 	u := api.User{

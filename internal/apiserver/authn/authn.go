@@ -85,6 +85,8 @@ func (a *Authenticator) User(ctx context.Context, s *tls.ConnectionState, author
 		return api.User{Name: Anonymous, Groups: []string{Unauthenticated}}, nil
 	case p.User == "":
 		return api.User{}, a.refuse(errors.New("the client certificate has no common name, so it names no user"))
+	case p.Role == pki.Node: // the UID tells the machine from a successor of the same name
+		return a.accept(ctx, api.User{Name: p.User, UID: p.Key, Groups: p.Groups}), nil
 	}
 	return a.accept(ctx, api.User{Name: p.User, Groups: p.Groups}), nil
 }
