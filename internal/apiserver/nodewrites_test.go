@@ -296,6 +296,7 @@ func TestNodeCannotTakeABalancersAddress(t *testing.T) {
 		{"the same in another notation", "::ffff:192.0.2.241", "write it as 192.0.2.241"},
 		{"a free address in another notation", "::ffff:192.0.2.242", "write it as 192.0.2.242"},
 		{"an address of another load balancer", "192.0.2.9", "demo/s2"},
+		{"an address that no load balancer may list", "10.244.200.1", "pod range"},
 		{"a free address of the pool", "192.0.2.242", ""},
 		{"an address that a node has given up", "192.0.2.3", ""},
 		{"the address of another node", "192.0.2.2", ""},

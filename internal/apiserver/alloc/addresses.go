@@ -124,6 +124,18 @@ func (a *Allocator) Ingress(s *store.Snapshot, svc, old *corev1.Service) field.E
 	return errs
 }
 
+// nodeAddresses rejects the new addresses of a node that Ingress would reject. Otherwise no load balancer on the nodes' addresses could
+// update its status. old may be nil.
+func (a *Allocator) nodeAddresses(s *store.Snapshot, n, old *corev1.Node) (errs field.ErrorList) {
+	for i, address := range n.Status.Addresses {
+		isNew := old == nil || !slices.Contains(old.Status.Addresses, address)
+		if isNew && address.Type == corev1.NodeInternalIP {
+			errs = append(errs, a.outside(s, field.NewPath("status", "addresses").Index(i), address.Address)...)
+		}
+	}
+	return errs
+}
+
 func (a *Allocator) outside(s *store.Snapshot, path *field.Path, text string) field.ErrorList {
 	ip, err := netip.ParseAddr(text)
 	if err != nil {

@@ -92,6 +92,10 @@ func (a *Allocator) Reserve(s *store.Snapshot, obj, old api.Object, subresource 
 		before, _ := old.(*networkingv1.ServiceCIDR)
 		return nil, a.serviceCIDR(s, o, before)
 	case *corev1.Node:
+		before, _ := old.(*corev1.Node)
+		if errs := a.nodeAddresses(s, o, before); len(errs) > 0 {
+			return nil, errs
+		}
 		if old == nil {
 			return a.Node(s, o)
 		}
