@@ -62,6 +62,12 @@ func (c *ruleCache) update(cfg *svcproxy.Config) {
 				c.outdated[n] = true
 			}
 		}
+	} else if c.balancing == nil {
+		for n, s := range c.services.byName { // see competesWithBalancer
+			if len(s.Spec.ExternalIPs) > 0 {
+				c.outdated[n] = true
+			}
+		}
 	}
 	cfg.Peers = c.peers
 	c.updateSecondary()
@@ -124,16 +130,44 @@ func (c *ruleCache) service(s *corev1.Service) svcproxy.Service {
 
 // externalIPs returns the external IPs that a service may use, and why it may not use the others.
 func (c *ruleCache) externalIPs(s *corev1.Service) (allowed []netip.Addr, refused []string) {
+	competes := len(s.Spec.ExternalIPs) > 0 && c.competesWithBalancer(s)
 	for _, a := range addresses(s.Spec.ExternalIPs) {
 		why := c.settings.RefusesExternalIP(a)
 		// An external IP diverts the traffic to that address, so it must be in the settings or belong to a node.
-		if why == "" || c.isNodeAddress(a) {
-			allowed = append(allowed, a)
-		} else {
+		switch {
+		case why != "" && !c.isNodeAddress(a):
 			refused = append(refused, "external IP "+a.String()+" is not served: it "+why)
+		case c.isNodeAddress(a) && competes:
+			refused = append(refused, "external IP "+a.String()+" is not served: a load balancer of another namespace has one of "+
+				"the Service's ports on the nodes; use other ports")
+		default:
+			allowed = append(allowed, a)
 		}
 	}
 	return allowed, refused
+}
+
+// competesWithBalancer reports whether a load balancer of another namespace wants one of a service's ports on the nodes' addresses.
+// Its status does not tell: it lacks the nodes on which no pod is ready, whose clients must not reach the service meanwhile.
+func (c *ruleCache) competesWithBalancer(s *corev1.Service) bool {
+	if c.settings.LoadBalancerAddresses != "" {
+		return false
+	}
+	type port struct {
+		protocol corev1.Protocol
+		number   int32
+	}
+	own := map[port]bool{}
+	for _, p := range s.Spec.Ports {
+		own[port{p.Protocol, p.Port}] = true
+	}
+	isOwn := func(p corev1.ServicePort) bool { return own[port{p.Protocol, p.Port}] }
+	for _, b := range c.services.balancers {
+		if b.Namespace != s.Namespace && b.Spec.LoadBalancerClass == nil && slices.ContainsFunc(b.Spec.Ports, isOwn) {
+			return true
+		}
+	}
+	return false
 }
 
 // isNodeAddress reports whether this node or another node has an address. peers must be up to date.

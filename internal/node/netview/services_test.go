@@ -153,3 +153,19 @@ status: {loadBalancer: {ingress: [{ip: 10.0.0.1, ports: [{port: 81, protocol: TC
 		t.Errorf("the deleted Service still has %v", got)
 	}
 }
+
+func TestExternalIPGetsNoPortOfAnUnreadyBalancer(t *testing.T) {
+	v := New("n1")
+	v.Put(parse[corev1.Node](t, `{metadata: {name: n1}, status: {addresses: [{type: InternalIP, address: 10.0.0.1}]}}`))
+	v.Put(parse[corev1.Service](t, `{metadata: {namespace: tenant, name: x},
+spec: {clusterIP: 10.96.0.6, externalIPs: [10.0.0.1], ports: [{port: 80, protocol: TCP}]}}`))
+	for _, step := range []struct{ balancerPort, want int }{{81, 1}, {80, 0}, {82, 1}} {
+		v.Put(parse[corev1.Service](t, fmt.Sprintf(`{metadata: {namespace: demo, name: web},
+spec: {type: LoadBalancer, clusterIP: 10.96.0.5, ports: [{port: %d, protocol: TCP}]}}`, step.balancerPort)))
+		var cfg svcproxy.Config
+		v.rules.update(&cfg)
+		if got := cfg.Services.Get("tenant/x").ExternalIPs; len(got) != step.want {
+			t.Errorf("beside a load balancer for port %d, the tenant has the external IPs %v, want %d", step.balancerPort, got, step.want)
+		}
+	}
+}
