@@ -24,7 +24,7 @@ const (
 
 func entryLimit(path string) int {
 	switch path[strings.LastIndex(path, ".")+1:] {
-	case "containers", "initContainers", "ephemeralContainers", "volumes", "volumeClaimTemplates", "tolerations":
+	case "containers", "initContainers", "ephemeralContainers", "volumes", "volumeMounts", "volumeClaimTemplates", "tolerations", "labels":
 		return maxCostlyEntries
 	}
 	return maxEntries
@@ -38,7 +38,7 @@ func checkLengths(r *admission.Request) error {
 	if !limited || r.Subresource == "status" {
 		return nil
 	}
-	total := 0
+	total := len(r.Object.GetLabels())
 	visitLengths(reflect.ValueOf(r.Object), make([]byte, 0, 256), func(_ []byte, n int) { total += n })
 	if total <= maxCostlyEntries { // spares ordinary writes the maps
 		return nil
@@ -58,6 +58,9 @@ func checkLengths(r *admission.Request) error {
 // lengthsByPath has keys such as spec.containers[*].ports. obj may be nil.
 func lengthsByPath(obj api.Object) map[string]int {
 	lengths := map[string]int{}
+	if svc, ok := obj.(*corev1.Service); ok { // every node gets the labels with each of the Service's EndpointSlices
+		lengths["metadata.labels"] = len(svc.Labels)
+	}
 	visitLengths(reflect.ValueOf(obj), nil, func(path []byte, n int) { lengths[string(path[1:])] += n })
 	return lengths
 }

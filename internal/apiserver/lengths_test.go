@@ -23,6 +23,11 @@ func TestLongListsAreRefused(t *testing.T) {
 	}
 	c := local(t)
 	c.must(c.create("serviceaccounts", "demo", "{metadata: {name: many}, imagePullSecrets: "+list(5001, "{name: s%d}")+"}"))
+	labels := strings.Trim(list(501, "l%d: a"), "[]")
+	_, err := c.create("services", "demo", "{metadata: {name: s, labels: {"+labels+"}}, spec: {ports: [{port: 80}]}}")
+	if !strings.Contains(fmt.Sprint(err), "metadata.labels: Forbidden") {
+		t.Errorf("a Service with 501 labels gives %v, want a refusal", err)
+	}
 	const container = "{name: c%d, image: a}"
 	for i, tt := range []struct{ name, resource, spec, want string }{
 		{"at the limit", "pods", "containers: " + list(500, container), ""},
@@ -35,6 +40,8 @@ func TestLongListsAreRefused(t *testing.T) {
 			"spec.imagePullSecrets: Forbidden"},
 		{"a template", "jobs.batch", "template: {spec: {tolerations: " + list(501, "{key: k%d}") + "}}",
 			"spec.template.spec.tolerations: Forbidden"},
+		{"mounts", "pods", "containers: [{name: a, image: a, volumeMounts: " + list(501, "{name: v, mountPath: /%d}") + "}]",
+			"spec.containers[*].volumeMounts: Forbidden"},
 		{"a Service", "services", "ports: " + list(5001, "{name: p%[1]d, port: %[1]d}"), "spec.ports: Forbidden"},
 	} {
 		_, err := c.create(tt.resource, "demo", fmt.Sprintf("{metadata: {name: o%d}, spec: {%s}}", i, tt.spec))

@@ -50,6 +50,10 @@ func (s *Store) SubPath(_ context.Context, podID, mount, volume, sub string) (st
 	if err := checkSubPath(sub); err != nil {
 		return "", err
 	}
+	const longest = 255 // the path appears in the node's mount table, which noded reads for the pods of all namespaces
+	if len(sub) > longest {
+		return "", fmt.Errorf("%s: the path has more than %d bytes; shorten it", messages.SubPath(sub[:longest]), longest)
+	}
 	target := beneath.Join(s.pod(podID), subPaths, mount)
 	err := clearAt(target)
 	if err == nil {

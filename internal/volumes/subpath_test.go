@@ -96,6 +96,10 @@ func TestSubPathOfAMissingKey(t *testing.T) {
 		}
 		return got
 	}
+	long := strings.Repeat("a/", 200) + "key"
+	if _, err := s.SubPath(t.Context(), "pod-1", "a-0", apply(t, s, Volume{Name: "v", Files: files(long, "x")})["v"], long); err == nil {
+		t.Error("a long path gets into the node's mount table")
+	}
 	for _, key := range []string{"key", "deep/key"} {
 		vol := apply(t, s, Volume{Name: "v", Files: files("other", "x")})["v"]
 		first, second := sub("a-0", vol, key), sub("b-0", vol, key)

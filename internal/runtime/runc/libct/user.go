@@ -19,6 +19,9 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
+// maxEntries limits the lines of /etc/passwd and /etc/group. Parsing them takes memory outside the pod's limits.
+const maxEntries = 10_000
+
 type identity struct {
 	uid, gid int
 	groups   []int
@@ -80,10 +83,12 @@ func readIn(rootfs, name string) ([]byte, error) {
 	}
 	defer unix.Close(fd)
 	var st unix.Stat_t
-	if err := unix.Fstat(fd, &st); err != nil {
+	var fs unix.Statfs_t
+	if err := errors.Join(unix.Fstat(fd, &st), unix.Fstatfs(fd, &fs)); err != nil {
 		return nil, fmt.Errorf("open the image's /%s: %w", name, err)
 	}
-	if st.Mode&unix.S_IFMT != unix.S_IFREG {
+	ofKernel := fs.Type == unix.PROC_SUPER_MAGIC || fs.Type == unix.SYSFS_MAGIC // reading can block, or change the host
+	if st.Mode&unix.S_IFMT != unix.S_IFREG || ofKernel {
 		return nil, shim.Errorf(shim.KindInvalid, "the image's /%s is not a regular file", name)
 	}
 	f, err := os.Open(fmt.Sprintf("/proc/self/fd/%d", fd))
@@ -94,6 +99,10 @@ func readIn(rootfs, name string) ([]byte, error) {
 	b, err := io.ReadAll(io.LimitReader(f, 1<<20))
 	if err != nil {
 		return nil, fmt.Errorf("read the image's /%s: %w", name, err)
+	}
+	count := func(separator string) int { return bytes.Count(b, []byte(separator)) }
+	if count("\n") > maxEntries || count(":")+count(",") > 10*maxEntries {
+		return nil, shim.Errorf(shim.KindInvalid, "the image's /%s has more than %d lines or %d fields", name, maxEntries, 10*maxEntries)
 	}
 	return b, nil
 }
