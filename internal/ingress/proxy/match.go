@@ -15,6 +15,10 @@ import (
 const (
 	// maxAllSteps limits the sum of the namespaces' meters.
 	maxAllSteps = 4 * maxSteps
+	// conditionSteps is what a condition on a header or a parameter costs, besides its expression.
+	conditionSteps = 16
+	// maxPassed is the number of passed routes from which a request is refused without a look at their protections.
+	maxPassed = 64
 	// indexFrom is the number of routes from which a listener's host has an index.
 	indexFrom = 16
 )
@@ -23,6 +27,7 @@ const (
 type valueMatch struct {
 	routing.ValueMatch
 	inQuery bool
+	cgiName string // of a header
 	regexp  *expression
 }
 
@@ -30,7 +35,7 @@ type valueMatch struct {
 func (r *route) prepareConditions(expressions *expressionCache) {
 	add := func(specs []routing.ValueMatch, inQuery bool) {
 		for _, spec := range specs {
-			v := valueMatch{ValueMatch: spec, inQuery: inQuery}
+			v := valueMatch{ValueMatch: spec, inQuery: inQuery, cgiName: cgiName(spec.Name)}
 			if spec.Regexp {
 				var err error
 				if v.regexp, err = expressions.compile(expressionKey{spec.Value, true}); err != nil {
@@ -103,11 +108,12 @@ func startsEarlier(a, b []int32) bool {
 // matcher matches a request against the routes of a listener.
 //
 // The routes of many namespaces can apply to one name, so each namespace has a meter of its own. A namespace that exhausts
-// its meter loses the request, to another namespace's route if one matches.
+// its meter loses the request, to another namespace's route if one matches and no protected route was skipped.
 type matcher struct {
-	listener *listener
-	name     string
-	request  *http.Request
+	listener  *listener
+	name      string
+	request   *http.Request
+	fromProxy bool // the peer is a trusted proxy
 
 	steps     int  // of all namespaces
 	exhausted bool // some namespace has exhausted its meter
@@ -133,8 +139,12 @@ func (m *matcher) route(path urlpath.Path) (*route, error) {
 		}
 		return r, nil
 	})
+	if r == nil {
+		return nil, err
+	}
 	// The backend might take the request for one of a passed route, whose protection it would then have evaded.
-	if r != nil && slices.ContainsFunc(m.passed, func(p *route) bool { return !r.protectsLike(p) }) {
+	differs := func(p *route) bool { return !r.protectsLike(p) }
+	if len(m.passed) == maxPassed || slices.ContainsFunc(m.passed, differs) {
 		return nil, errAmbiguousRequest
 	}
 	return r, err
@@ -154,12 +164,21 @@ const (
 // certain means that the winner itself does.
 func (m *matcher) find(path string, used meters) (winner *route, certain bool) {
 	endsSearch := func(r *route) bool {
-		f := m.fit(r, path, used)
+		if r.regexp == nil && !r.matches(path, nil) {
+			return false
+		}
+		f := inNoReading
+		if !m.isExhausted(r, used) {
+			f = m.fit(r, path, used)
+		}
+		if m.isExhausted(r, used) { // the route might have matched
+			f = inAnotherReading
+		}
 		switch {
 		case f >= inOurReading && winner == nil:
 			winner = r
 			certain = f == inAllReadings
-		case f != inNoReading && r.protects():
+		case f != inNoReading && r.protects() && len(m.passed) < maxPassed:
 			m.passed = append(m.passed, r)
 		}
 		return f == inAllReadings
@@ -172,15 +191,14 @@ func (m *matcher) find(path string, used meters) (winner *route, certain bool) {
 	return winner, certain
 }
 
-// fit returns inAnotherReading only for a protected route, which the request must not get around.
+// isExhausted reports whether a route's namespace has exhausted its meter.
+func (m *matcher) isExhausted(r *route, used meters) bool {
+	return m.exhausted && used[r.Source.Namespace].used > maxSteps
+}
+
+// fit checks a route's conditions, and its path if that is an expression. It returns inAnotherReading only for a protected route.
 func (m *matcher) fit(r *route, path string, used meters) fit {
 	namespace := r.Source.Namespace
-	if r.regexp == nil && !r.matches(path, nil) {
-		return inNoReading
-	}
-	if m.exhausted && used[namespace].used > maxSteps { // a skipped route might have protected the request
-		return inNoReading
-	}
 	c := r.Conditions
 	if c != nil && c.GRPC && !isGRPC(m.request) {
 		return inNoReading
@@ -194,6 +212,9 @@ func (m *matcher) fit(r *route, path string, used meters) fit {
 	}
 	if r.regexp != nil && !m.matches(r.regexp, path, namespace, used) {
 		return inNoReading
+	}
+	if len(r.values) > 0 {
+		m.count(namespace, used, used[namespace].used+conditionSteps*len(r.values))
 	}
 	for i := range r.values {
 		switch v := &r.values[i]; {
@@ -238,25 +259,36 @@ type fieldName struct {
 // a look-alike, a malformed escape or a line end, or is next to a semicolon, which some take for a separator.
 func (m *matcher) isUnclear(v *valueMatch) bool {
 	if m.unclear == nil {
-		m.unclear = unclearFields(m.request)
+		m.unclear = unclearFields(m.request, m.fromProxy)
 	}
 	if v.inQuery {
 		return m.unclear[fieldName{v.Name, true}]
 	}
-	unclear, sent := m.unclear[fieldName{name: cgiName(v.Name)}]
+	unclear, sent := m.unclear[fieldName{name: v.cgiName}]
 	onlyLookAlike := sent && m.request.Header[v.Name] == nil
 	return unclear || onlyLookAlike
 }
 
-// unclearFields has an entry for each header and parameter.
-func unclearFields(r *http.Request) map[fieldName]bool {
+// unclearFields has an entry for each header and parameter. A header that does not reach the backend as it was sent is unclear too.
+func unclearFields(r *http.Request, fromProxy bool) map[fieldName]bool {
 	fields := map[fieldName]bool{}
 	add := func(name fieldName, unclear bool) {
 		_, repeated := fields[name]
 		fields[name] = repeated || unclear
 	}
+	upgrades := false
+	for name := range strings.SplitSeq(strings.Join(r.Header["Connection"], ","), ",") {
+		name = cgiName(strings.TrimSpace(name))
+		if name == "upgrade" {
+			upgrades = mayUpgrade(r.Header.Get("Upgrade"))
+		} else {
+			fields[fieldName{name: name}] = true
+		}
+	}
 	for name, values := range r.Header {
-		add(fieldName{name: cgiName(name)}, len(values) > 1)
+		replaced := isForwarding(name) && !fromProxy
+		dropped := name == "Upgrade" && !upgrades
+		add(fieldName{name: cgiName(name)}, len(values) > 1 || replaced || dropped)
 	}
 	for pair := range strings.SplitSeq(r.URL.RawQuery, "&") {
 		divided := strings.Contains(pair, ";")
@@ -282,15 +314,19 @@ func cgiName(name string) string {
 
 func (m *matcher) matches(e *expression, text, namespace string, used meters) bool {
 	own := used[namespace]
+	matched := m.steps <= maxAllSteps && own.matches(e, text)
+	m.count(namespace, used, own.used)
+	return matched && used[namespace].used <= maxSteps
+}
+
+// count advances a namespace's meter to a number of steps. Beyond maxAllSteps, it exhausts the meter.
+func (m *matcher) count(namespace string, used meters, steps int) {
+	m.steps += steps - used[namespace].used
 	if m.steps > maxAllSteps {
-		own.used = maxSteps + 1
+		steps = max(steps, maxSteps+1)
 	}
-	before := own.used
-	matched := own.matches(e, text)
-	m.steps += own.used - before
-	used[namespace] = own
-	m.exhausted = m.exhausted || own.exhausted()
-	return matched && !own.exhausted()
+	used[namespace] = meter{steps}
+	m.exhausted = m.exhausted || steps > maxSteps
 }
 
 func (m *matcher) value(v *valueMatch) (value string, sent bool) {

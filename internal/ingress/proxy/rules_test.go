@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -121,6 +122,46 @@ func TestCostlyRoutesStopOnlyTheirNamespace(t *testing.T) {
 	equal(t, "namespace", r.Source.Namespace, "victim")
 	_, err = find(long + "b")
 	equal(t, "a path that only the costly namespace serves", err, errTooCostly)
+}
+
+func TestCostlyRequestPassesNoProtectedRoute(t *testing.T) {
+	costly := &routing.Route{Source: routing.Source{Namespace: "net"}, Match: routing.Full, Path: `/(?:.*a?){300}N`}
+	protected := rule("/")
+	protected.Source = costly.Source
+	protected.BasicAuth = &routing.BasicAuth{}
+	m := matcher{listener: listenerWith(costly, costly, costly, costly, protected, rule("/")), name: "a.test", request: &http.Request{}}
+	_, err := m.route(urlpath.Path{Decoded: "/" + strings.Repeat("a", 1000)})
+	equal(t, "error", err, errAmbiguousRequest)
+}
+
+func TestConditionsAreMetered(t *testing.T) {
+	r := rule("/")
+	r.Conditions = &routing.Conditions{Headers: slices.Repeat([]routing.ValueMatch{{Name: "A", Value: "b"}}, 16)}
+	l := listenerWith(append(slices.Repeat([]*routing.Route{r}, 1000), rule("/"))...)
+	for readings, want := range map[int]error{0: nil, 60: errTooCostly} {
+		m := matcher{listener: l, name: "a.test", request: &http.Request{}}
+		_, err := m.route(urlpath.Path{Decoded: "/a", Readings: slices.Repeat([]string{"/b"}, readings)})
+		equal(t, fmt.Sprint("error with ", readings, " readings"), err, want)
+	}
+}
+
+func TestHeaderThatTheBackendMissesOpensNoRoute(t *testing.T) {
+	b := newBed(t)
+	app := b.echo("app")
+	open := func(name, value string) *routing.Route {
+		r := rule("/", app)
+		r.Conditions = &routing.Conditions{Headers: []routing.ValueMatch{{Name: name, Value: value}}}
+		return r
+	}
+	rest := rule("/", app)
+	rest.BasicAuth = &routing.BasicAuth{}
+	b.serveRules(open("X-Do", "view"), open("Upgrade", "websocket"), open("X-Real-Ip", "192.168.1.5"), rest)
+	for _, c := range []struct{ headers, want string }{
+		{"X-Do: view", "app"}, {"X-Do: view|Connection: X-Do", "400"}, {"X-Real-Ip: 192.168.1.5", "400"},
+		{"Upgrade: websocket|Connection: keep-alive, Upgrade", "app"}, {"Upgrade: websocket", "400"},
+	} {
+		equal(t, c.headers, b.get("http://a.test/admin", strings.Split(c.headers, "|")...).result(), c.want)
+	}
 }
 
 func TestLookupDoesNotAllocate(t *testing.T) {

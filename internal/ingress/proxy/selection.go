@@ -30,7 +30,7 @@ func (s *selection) routeOf(path urlpath.Path) (*route, error) {
 	if s.listener == nil {
 		return s.site.route(path)
 	}
-	m := matcher{listener: s.listener, name: s.req.host, request: s.req.in}
+	m := matcher{listener: s.listener, name: s.req.host, request: s.req.in, fromProxy: s.req.fromProxy}
 	return m.route(path)
 }
 
