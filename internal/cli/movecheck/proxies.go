@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/wherry-project/wherry/internal/base/safeyaml"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways/protections"
 )
 
 // proxy is a workload of another ingress controller. Its own configuration may protect all its routes.
@@ -228,6 +229,7 @@ func front(c *cluster, r *route, proxies []*proxy) (services []*object, pods []m
 func expectedPods(c *cluster, r *route) (pods []metav1.ObjectMeta) {
 	g := r.gateway
 	set := labels.Set{gatewayName: g.Name, envoyGatewayName: g.Name, envoyGatewayNamespace: g.Namespace, "app.kubernetes.io/name": "envoy"}
+	set = labels.Merge(set, protections.PodLabels(g, g.Content))
 	namespaces := []string{g.Namespace}
 	if mentions(r.controller, "envoy") { // by default, Envoy Gateway creates the pods in its own namespace
 		set["app.kubernetes.io/component"] = "proxy"

@@ -354,12 +354,13 @@ func (m *Model) listener(p *parent, spec *gatewayv1.Listener) *Listener {
 // the listener or its ListenerSet.
 func (m *Model) protectionOf(p *parent, listener string) (name string, specific bool) {
 	g := p.gateway
-	own := protections.Subject{Kind: p.kind, Object: p.object, Section: listener, GatewayNamespace: g.Namespace}
+	pods := protections.PodLabels(g.Object, g.Object.Content)
+	own := protections.Subject{Kind: p.kind, Object: p.object, PodLabels: pods, Section: listener, GatewayNamespace: g.Namespace}
 	own.OnlySection = p.kind == kindGateway
 	if name := m.protections.Of(own); name != "" {
 		return name, true
 	}
-	return m.protections.Of(protections.Subject{Kind: kindGateway, Object: g.Object, Section: listener}), false
+	return m.protections.Of(protections.Subject{Kind: kindGateway, Object: g.Object, PodLabels: pods, Section: listener}), false
 }
 
 // protectingOption matches the TLS options by which other implementations demand client certificates.

@@ -102,17 +102,22 @@ func (c *Compiler) newBuild(in inputs, limit int) *build {
 // fill completes the Config. It takes the old record of owners, and returns the new record. It must be called only once.
 func (b *build) fill(old map[string]string) map[string]string {
 	claimants := slices.Clip(b.in.ingresses)
+	waiting := map[string]bool{}
 	for _, r := range b.in.routes {
 		claimants = append(claimants, r.ingress)
+		// While its Gateway is replaced, nothing tells which name such a route had from its listener.
+		if len(r.places) == 0 && forwards(r.Route) && slices.Contains(r.Spec.Hostnames, routing.AnyHost) {
+			waiting[r.Namespace] = true
+		}
 	}
-	record := b.owners.assign(claimants, old)
+	record := b.owners.assign(claimants, old, waiting)
 	b.owners.noteAttachments(b.in.routes)
 	for _, e := range b.in.entrances {
 		b.addIngresses(e)
 	}
 	b.gateways.addGateways(b.in.entrances)
 	for _, e := range b.in.entrances {
-		b.withholdForeignHosts(e)
+		b.withholdUnroutedHosts(e)
 	}
 	b.addClassNames()
 	b.config.KeyPairs = b.certificates.byKey

@@ -99,6 +99,7 @@ func (e *entrance) choose(list []*gateways.Resolved, fits func(*gateways.Resolve
 // addIngresses adds the hosts and the certificates of an entrance to the Config.
 func (b *build) addIngresses(e *entrance) {
 	owners := b.owners.copyFor(e.list)
+	b.withholdForeignHosts(e, owners)
 	certificates := b.certificates
 	certificates.owners = owners
 	certificates.byKey = map[string]*routing.KeyPair{}

@@ -178,10 +178,10 @@ func (b *gatewayBuilder) warnOwners(guests guestListeners) {
 	}
 }
 
-// withholdForeignHosts adds an empty host to an entrance for each name that is served elsewhere, if another namespace's wildcard or
-// catch-all Ingress would get its requests here. Public DNS often leads all names of a domain to one entrance.
-// The Config must have all other hosts.
-func (b *build) withholdForeignHosts(e *entrance) {
+// foreignHosts returns the names that are served elsewhere, and whose requests another namespace's wildcard or catch-all Ingress would
+// get at an entrance. Public DNS often leads all names of a domain to one entrance, so these names need empty hosts there.
+// serves reports whether a route serves one of its hosts.
+func (b *build) foreignHosts(e *entrance, serves func(*route, place) bool) (foreign []*host) {
 	takers := map[string][]string{} // namespaces, by wildcard or AnyHost
 	note := func(host, namespace string) {
 		if !isExact(host) && b.owners.grant(host, namespace, nil) >= mayServe && !slices.Contains(takers[host], namespace) {
@@ -197,25 +197,48 @@ func (b *build) withholdForeignHosts(e *entrance) {
 		}
 	}
 	if len(takers) == 0 {
-		return
+		return nil
 	}
-	routed := map[string]bool{} // by the entrance's Gateway, where a host of the Ingresses would hide the route
+	routed := map[string][]string{} // namespaces by host, on the entrance's Gateway, where a host of the Ingresses would hide the route
 	for _, r := range b.in.routes {
 		for _, p := range r.places {
-			key := routing.HostKey(p.listener.Socket.PodPort, p.listener.Hostname, p.host)
-			if p.listener.Gateway == e.resolved && b.config.Hosts[key] != nil {
-				routed[p.host] = true
+			if p.listener.Gateway == e.resolved && serves(r, p) && !slices.Contains(routed[p.host], r.Namespace) {
+				routed[p.host] = append(routed[p.host], r.Namespace)
 			}
 		}
 	}
 	for name, h := range b.owners.hosts {
-		servedHere := b.config.Hosts[e.prefix+name] != nil
-		if servedHere || routed[name] || !isExact(name) {
+		if routed[name] != nil || !isExact(name) {
 			continue
 		}
 		refused := func(namespace string) bool { return b.owners.grant(name, namespace, nil) == noRight }
-		if slices.ContainsFunc(takers[routing.WildcardOf(name)], refused) || slices.ContainsFunc(takers[routing.AnyHost], refused) {
-			b.config.Hosts[e.prefix+name] = &routing.Host{Namespaces: h.Namespaces}
+		wildcard := routing.WildcardOf(name)
+		reachesCatchAll := !slices.ContainsFunc(routed[wildcard], h.admits)
+		takenByCatchAll := reachesCatchAll && slices.ContainsFunc(takers[routing.AnyHost], refused)
+		if takenByCatchAll || slices.ContainsFunc(takers[wildcard], refused) {
+			foreign = append(foreign, &host{Host: &routing.Host{Namespaces: h.Namespaces}, name: name, owner: h.owner})
+		}
+	}
+	return foreign
+}
+
+// withholdForeignHosts adds the empty hosts to an entrance before its Ingresses, so that they can borrow certificates.
+func (b *build) withholdForeignHosts(e *entrance, local *hostOwners) {
+	for _, h := range b.foreignHosts(e, b.owners.servable) {
+		if local.hosts[h.name] == nil || local.hosts[h.name].routesOnly {
+			local.hosts[h.name] = h
+		}
+	}
+}
+
+// withholdUnroutedHosts adds the empty hosts that withholdForeignHosts has left to routes that were then refused.
+func (b *build) withholdUnroutedHosts(e *entrance) {
+	built := func(_ *route, p place) bool {
+		return b.config.Hosts[routing.HostKey(p.listener.Socket.PodPort, p.listener.Hostname, p.host)] != nil
+	}
+	for _, h := range b.foreignHosts(e, built) {
+		if b.config.Hosts[e.prefix+h.name] == nil {
+			b.config.Hosts[e.prefix+h.name] = h.Host
 		}
 	}
 }

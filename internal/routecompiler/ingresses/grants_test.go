@@ -146,9 +146,7 @@ func TestWildcardGetsNoForeignHostAtAnotherEntrance(t *testing.T) {
 	} {
 		c := newGatewayCluster(t)
 		c.settings("{ingress-gateway: '" + tt.gateway + "'}")
-		class := &networkingv1.IngressClass{ObjectMeta: c.meta("/inside"), Spec: networkingv1.IngressClassSpec{Controller: Controller}}
-		class.Annotations = states{"metallb.io/loadBalancerIPs": "10.0.0.9"}
-		c.classes = append(c.classes, class)
+		c.addInsideClass()
 		c.apply(shopRoute)
 		c.ingress("a/nas", "nas.shop.home.arpa/ web", "kubernetes.io/ingress.class: inside")
 		c.ingress(tt.ingress, tt.rule)
@@ -185,9 +183,7 @@ func TestRefusedRouteGivesAWildcardNoForeignHost(t *testing.T) {
 	c := newGatewayCluster(t)
 	c.apply(edge("{name: http, port: 80, protocol: HTTP, " + fromAll + "}"))
 	c.settings("{ingress-gateway: net/edge}")
-	class := &networkingv1.IngressClass{ObjectMeta: c.meta("/inside"), Spec: networkingv1.IngressClassSpec{Controller: Controller}}
-	class.Annotations = states{"metallb.io/loadBalancerIPs": "10.0.0.9"}
-	c.classes = append(c.classes, class)
+	c.addInsideClass()
 	c.ingress("a/nas", "nas.shop.home.arpa/ web", "kubernetes.io/ingress.class: inside")
 	c.ingress("b/all", "*.shop.home.arpa/ web")
 	c.apply("HTTPRoute b/broken: " + onEdge + ", hostnames: [nas.shop.home.arpa], " +
@@ -217,6 +213,52 @@ func TestGrantedBackendsCountForTheirRoute(t *testing.T) {
 	for _, p := range c.compiler.Compile(c).Problems {
 		if p.Object.GetNamespace() == "b" {
 			t.Errorf("the owner of the Service has a problem: %s", p.Message)
+		}
+	}
+}
+
+// addInsideClass adds the IngressClass inside, which has an address of its own.
+func (c *cluster) addInsideClass() {
+	class := &networkingv1.IngressClass{ObjectMeta: c.meta("/inside"), Spec: networkingv1.IngressClassSpec{Controller: Controller}}
+	class.Annotations = states{"metallb.io/loadBalancerIPs": "10.0.0.9"}
+	c.classes = append(c.classes, class)
+}
+
+func TestCatchAllDisturbsNoWildcardOfTheOwner(t *testing.T) {
+	const name = "nas.shop.home.arpa"
+	withCatchAll := func() *cluster {
+		c := newGatewayCluster(t)
+		c.addInsideClass()
+		c.ingress("a/nas", name+"/admin web", "kubernetes.io/ingress.class: inside")
+		c.ingress("b/any", "/x web")
+		return c
+	}
+	c := withCatchAll()
+	c.certificate("a/wild", "*.shop.home.arpa")
+	c.ingress("a/all", "*.shop.home.arpa/ web", "tls wild *.shop.home.arpa")
+	if got := c.settle().Config.CertificateHost("", name).KeyPair; got != "a/wild" {
+		t.Errorf("%s has the certificate %q, want a/wild", name, got)
+	}
+
+	c = withCatchAll()
+	c.apply(edge("{name: http, port: 80, protocol: HTTP, " + fromAll + "}"))
+	c.settings("{ingress-gateway: net/edge}")
+	c.apply("HTTPRoute a/all: " + onEdge + ", hostnames: ['*.shop.home.arpa'], rules: [{" + toWeb + "}]")
+	if h := c.settle().Config.Hosts[name]; h != nil {
+		t.Errorf("the Ingresses have the host %+v, which takes the route's requests", h)
+	}
+}
+
+func TestNameOfAListenerOutlastsItsGateway(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.apply(edge("{name: http, port: 80, protocol: HTTP, hostname: wiki.home.arpa, "+fromAll+"}"),
+		"HTTPRoute a/wiki: "+onEdge+", rules: [{"+toWeb+"}]")
+	c.settle()
+	c.ingress("b/waiting", "wiki.home.arpa/ web")
+	for _, step := range []struct{ deleted, owner string }{{"Gateway net/edge", "a"}, {"HTTPRoute a/wiki", "b"}} {
+		c.drop(step.deleted)
+		if got := c.settle().Owners.Data["wiki.home.arpa"]; got != step.owner {
+			t.Errorf("without the %s, the name belongs to %q, want %q", step.deleted, got, step.owner)
 		}
 	}
 }

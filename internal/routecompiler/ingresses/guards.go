@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
 	"github.com/wherry-project/wherry/internal/routing"
@@ -66,7 +67,11 @@ func guarded(r *routing.Route, guards []*guard, b *budget) (*routing.Route, clos
 		closed = cmp.Or(closed, ifUnprotected)
 	}
 	if closed.fault != "" {
-		return unavailable(r, closed.fault), closed
+		refusing := unavailable(r, closed.fault)
+		if matchesCredentials(r) { // otherwise the 503 would tell whether the condition holds
+			refusing.Conditions = nil
+		}
+		return refusing, closed
 	}
 	return &out, closure{}
 }
@@ -80,6 +85,9 @@ func (g *guard) addTo(r *routing.Route) closure {
 		}
 		if !loginsFit(own, r) {
 			return closure{g.name + " has a login, and another login applies too", "remove one of them, or use a listener without a login"}
+		}
+		if own.BasicAuth != nil && matchesCredentials(r) { // the chosen backend would tell the route's author a password, bit by bit
+			return closure{g.name + " has a login, and the route matches the header Authorization", "remove that match"}
 		}
 		r.BasicAuth = cmp.Or(own.BasicAuth, r.BasicAuth)
 		r.ExternalAuth = own.ExternalAuth
@@ -132,4 +140,9 @@ func commonNetworks(a, b []netip.Prefix) (out []netip.Prefix) {
 		}
 	}
 	return out
+}
+
+func matchesCredentials(r *routing.Route) bool {
+	isCredentials := func(m routing.ValueMatch) bool { return strings.EqualFold(m.Name, "Authorization") }
+	return r.Conditions != nil && slices.ContainsFunc(r.Conditions.Headers, isCredentials)
 }

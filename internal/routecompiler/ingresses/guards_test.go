@@ -370,3 +370,23 @@ func TestAGatewaysAllowListReplacesOnlyItsOwnPolicy(t *testing.T) {
 		c.expectProtections(tt.target+", with lists of their own", limited+" "+limited)
 	}
 }
+
+func TestNoRouteMatchesThePasswordsOfItsGateway(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.secret("net/users", "auth", "admin:{SHA}2jmj7l5rSw0yVb/vlWAYkK/YBwk=")
+	c.apply(edge(twoListeners, "annotations: {"+password+"}"),
+		appRoute+"rules: [{matches: [{headers: [{name: authorization, type: RegularExpression, value: 'Basic [A-M].*'}]}], "+toWeb+"}]")
+	c.expectProtections("with the match", "503 503")
+	for key, h := range c.settle().Config.Hosts {
+		if slices.ContainsFunc(h.Routes, func(r *routing.Route) bool { return r.Conditions != nil }) {
+			t.Errorf("the answer at %s depends on the header", key)
+		}
+	}
+}
+
+func TestPolicySelectsAGatewayByTheLabelsOfItsPods(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.apply(edge(twoListeners, "infrastructure: {labels: {app: edge}}"), plainApp,
+		"AuthorizationPolicy net/p: action: CUSTOM, selector: {matchLabels: {app: edge}}")
+	c.expectProtections("with the policy", "503 503")
+}

@@ -87,7 +87,8 @@ type hostOwners struct {
 
 // assign creates the hosts, and returns the new record. A namespace keeps a recorded host while any of its Ingresses
 // or routes names the host. A canary acquires no host.
-func (o *hostOwners) assign(list []*ingress, old map[string]string) map[string]string {
+// The waiting namespaces keep all their recorded hosts.
+func (o *hostOwners) assign(list []*ingress, old map[string]string, waiting map[string]bool) map[string]string {
 	record := make(map[string]string, len(old))
 	sizes := map[string]int{}
 	total := 0
@@ -99,6 +100,11 @@ func (o *hostOwners) assign(list []*ingress, old map[string]string) map[string]s
 		total += cost(name, namespace)
 	}
 	o.hosts[routing.AnyHost] = &host{Host: &routing.Host{}}
+	for key, namespace := range old {
+		if waiting[namespace] {
+			assign(strings.Replace(key, "_", "*", 1), namespace)
+		}
+	}
 	var claimants []*ingress
 	for _, in := range list {
 		for _, name := range in.retains {

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
 )
 
@@ -74,6 +75,7 @@ type Policy struct {
 
 // target selects objects. An empty field selects all.
 type target struct {
+	byPodLabels         bool
 	kind, name, section string
 	selector            labels.Selector
 	// anyNamespace includes the objects of other namespaces that are attached to a Gateway of the policy's namespace.
@@ -133,7 +135,7 @@ func (k Kind) Parse(namespace, name string, content map[string]any) *Policy {
 
 // podTarget selects the Gateways whose pods would have some labels under Istio: the Gateway's own, and its name.
 func podTarget(podLabels map[string]string) target {
-	t := target{kind: "Gateway"}
+	t := target{kind: "Gateway", byPodLabels: true}
 	others := labels.Set{}
 	for key, value := range podLabels {
 		if key == "gateway.networking.k8s.io/gateway-name" || key == "istio.io/gateway-name" {
@@ -152,6 +154,8 @@ func podTarget(podLabels map[string]string) target {
 type Subject struct {
 	Kind   string
 	Object metav1.Object
+	// PodLabels is the result of that function for a Gateway.
+	PodLabels map[string]string
 	// Section is the name of a listener. If it is empty, a policy for any section counts.
 	Section string
 	// OnlySection leaves out the policies for all sections.
@@ -180,8 +184,18 @@ func (t target) selects(s Subject) bool {
 		return false
 	case t.section != "" && s.Section != "" && t.section != s.Section:
 		return false
+	case t.selector == nil:
+		return true
+	case t.byPodLabels && t.selector.Matches(labels.Set(s.PodLabels)):
+		return true
 	}
-	return t.selector == nil || t.selector.Matches(labels.Set(s.Object.GetLabels()))
+	return t.selector.Matches(labels.Set(s.Object.GetLabels()))
+}
+
+// PodLabels returns the labels that a Gateway with some content gives to its pods.
+func PodLabels(gateway metav1.Object, content map[string]any) map[string]string {
+	infrastructure, _, _ := unstructured.NestedStringMap(content, "spec", "infrastructure", "labels") // the schema checks the type
+	return labels.Merge(gateway.GetLabels(), infrastructure)
 }
 
 // Set has policies by their namespaces, so that no namespace can close or slow the routes of another.
