@@ -3,7 +3,7 @@
 #   wherry label namespace shop pod-security.kubernetes.io/enforce=restricted
 #   wherry -n shop apply -f tenant.yaml
 #
-# Add a count for each custom resource that the users may create.
+# Add a count for each custom resource that the users may create, and requests.NAME for each device, such as a GPU.
 apiVersion: v1
 kind: ResourceQuota
 metadata: {name: tenant}
@@ -13,6 +13,8 @@ spec:
     requests.cpu: "1"
     limits.memory: 2Gi
     limits.ephemeral-storage: 10Gi
+    hugepages-2Mi: "0"
+    hugepages-1Gi: "0"
     requests.storage: 20Gi
     services.loadbalancers: "0"
     services.nodeports: "0"

@@ -104,7 +104,8 @@ func TestPullSecretsAreLimited(t *testing.T) {
 		c.push("app:1")
 		meta := metav1.ObjectMeta{Namespace: "a", Name: "default"}
 		c.put(&corev1.Secret{ObjectMeta: meta, Data: map[string][]byte{corev1.DockerConfigJsonKey: []byte("{}")}})
-		c.put(&corev1.ServiceAccount{ObjectMeta: meta, ImagePullSecrets: slices.Repeat([]corev1.LocalObjectReference{{Name: meta.Name}}, 1000)})
+		names := slices.Repeat([]corev1.LocalObjectReference{{Name: meta.Name}}, 1000)
+		c.put(&corev1.ServiceAccount{ObjectMeta: meta, ImagePullSecrets: names})
 		c.complete(deployment("a/web", "app:1"))
 		c.expect("findings", c.outdated(), "web/main; 100 secrets")
 	})
