@@ -387,3 +387,20 @@ func TestBalancerHasItsPortAtSecondaryAddresses(t *testing.T) {
 		}
 	}
 }
+
+func TestContestedPortIsNotServedAtTheNode(t *testing.T) {
+	var fake nfttest.Fake
+	p := newProxy(&fake, &noConnections{}, machine())
+	for _, contested := range []bool{false, true} {
+		tenant := external("tenant/x", 1, 80, 666, "10.0.0.1")
+		tenant.Ports[0].Contested = contested
+		cfg := base()
+		cfg.Services = ServicesOf(tenant)
+		if err := p.Apply(t.Context(), cfg); err != nil {
+			t.Fatal(err)
+		}
+		if got := ways(&fake); slices.Contains(got, "10.0.0.1:80>666") == contested {
+			t.Errorf("with Contested = %t, the rules are %v", contested, got)
+		}
+	}
+}

@@ -101,6 +101,8 @@ type Port struct {
 	NodePort uint16 // 0 means none
 	// Pending is set until the load balancer has assigned the port. The port is not served at BalancerIPs before.
 	Pending bool
+	// Contested means that another namespace's load balancer wants the port. It is not served at ExternalIPs that the node has.
+	Contested bool
 	// Endpoints lists the ready endpoints on all nodes, of both address families.
 	Endpoints []netip.AddrPort
 	// Preferred is the subset of Endpoints that this node uses. It is ignored if it is empty or a traffic policy is

@@ -15,7 +15,8 @@ func equalServices(a, b *Service) bool {
 }
 
 func equalPorts(a, b Port) bool {
-	return a.Protocol == b.Protocol && a.Port == b.Port && a.NodePort == b.NodePort && a.Pending == b.Pending && a.hostIP == b.hostIP &&
+	return a.Protocol == b.Protocol && a.Port == b.Port && a.NodePort == b.NodePort && a.hostIP == b.hostIP &&
+		a.Pending == b.Pending && a.Contested == b.Contested &&
 		slices.Equal(a.Endpoints, b.Endpoints) && slices.Equal(a.Preferred, b.Preferred) && slices.Equal(a.Terminating, b.Terminating)
 }
 

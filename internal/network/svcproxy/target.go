@@ -140,6 +140,10 @@ func (s *input) addExternal(l *targetList, o *Service, addresses []netip.Addr, r
 	}
 	for i := range o.Ports {
 		p := &o.Ports[i]
+		if r == rankUnused && p.Contested {
+			problem(fmt.Sprintf("port %d is not served at the node's address: a load balancer of another namespace has it", p.Port))
+			continue
+		}
 		awaitsBalancer := r == rankBalancer && p.Pending
 		if p.Port != 0 && !awaitsBalancer {
 			_, outside := s.ways(o, p, func(string) {})

@@ -63,7 +63,7 @@ func (c *ruleCache) update(cfg *svcproxy.Config) {
 			}
 		}
 	} else if c.balancing == nil {
-		for n, s := range c.services.byName { // see competesWithBalancer
+		for n, s := range c.services.byName { // see contestedPorts
 			if len(s.Spec.ExternalIPs) > 0 {
 				c.outdated[n] = true
 			}
@@ -120,9 +120,11 @@ func (c *ruleCache) service(s *corev1.Service) svcproxy.Service {
 	}
 	parts := byPort(c.slices.usable(s))
 	assigned := assignedPorts(s)
+	contested := c.contestedPorts(s)
 	for _, p := range s.Spec.Ports {
 		port := servicePort(parts[portKey{p.Name, p.Protocol}], p, c.nodes.newHints())
 		port.Pending = isPending(p, assigned)
+		port.Contested = contested[protocolPort{p.Protocol, p.Port}]
 		out.Ports = append(out.Ports, port)
 	}
 	return out
@@ -130,44 +132,39 @@ func (c *ruleCache) service(s *corev1.Service) svcproxy.Service {
 
 // externalIPs returns the external IPs that a service may use, and why it may not use the others.
 func (c *ruleCache) externalIPs(s *corev1.Service) (allowed []netip.Addr, refused []string) {
-	competes := len(s.Spec.ExternalIPs) > 0 && c.competesWithBalancer(s)
 	for _, a := range addresses(s.Spec.ExternalIPs) {
 		why := c.settings.RefusesExternalIP(a)
 		// An external IP diverts the traffic to that address, so it must be in the settings or belong to a node.
-		switch {
-		case why != "" && !c.isNodeAddress(a):
-			refused = append(refused, "external IP "+a.String()+" is not served: it "+why)
-		case c.isNodeAddress(a) && competes:
-			refused = append(refused, "external IP "+a.String()+" is not served: a load balancer of another namespace has one of "+
-				"the Service's ports on the nodes; use other ports")
-		default:
+		if why == "" || c.isNodeAddress(a) {
 			allowed = append(allowed, a)
+		} else {
+			refused = append(refused, "external IP "+a.String()+" is not served: it "+why)
 		}
 	}
 	return allowed, refused
 }
 
-// competesWithBalancer reports whether a load balancer of another namespace wants one of a service's ports on the nodes' addresses.
-// Its status does not tell: it lacks the nodes on which no pod is ready, whose clients must not reach the service meanwhile.
-func (c *ruleCache) competesWithBalancer(s *corev1.Service) bool {
-	if c.settings.LoadBalancerAddresses != "" {
-		return false
+type protocolPort struct {
+	protocol corev1.Protocol
+	number   int32
+}
+
+// contestedPorts returns the ports that the load balancers of other namespaces want on this node, if a service has the node's address as
+// an external IP. Their statuses do not tell: these lack a node while no pod is ready there.
+func (c *ruleCache) contestedPorts(s *corev1.Service) map[protocolPort]bool {
+	balancersUseNodes := c.settings.LoadBalancer != settings.LoadBalancerNone && c.settings.LoadBalancerAddresses == ""
+	if !balancersUseNodes || !slices.ContainsFunc(addresses(s.Spec.ExternalIPs), c.nodes.advertises) {
+		return nil
 	}
-	type port struct {
-		protocol corev1.Protocol
-		number   int32
-	}
-	own := map[port]bool{}
-	for _, p := range s.Spec.Ports {
-		own[port{p.Protocol, p.Port}] = true
-	}
-	isOwn := func(p corev1.ServicePort) bool { return own[port{p.Protocol, p.Port}] }
+	contested := map[protocolPort]bool{}
 	for _, b := range c.services.balancers {
-		if b.Namespace != s.Namespace && b.Spec.LoadBalancerClass == nil && slices.ContainsFunc(b.Spec.Ports, isOwn) {
-			return true
+		if b.Namespace != s.Namespace && b.Spec.LoadBalancerClass == nil {
+			for _, p := range b.Spec.Ports {
+				contested[protocolPort{p.Protocol, p.Port}] = true
+			}
 		}
 	}
-	return false
+	return contested
 }
 
 // isNodeAddress reports whether this node or another node has an address. peers must be up to date.

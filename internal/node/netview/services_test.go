@@ -158,14 +158,19 @@ func TestExternalIPGetsNoPortOfAnUnreadyBalancer(t *testing.T) {
 	v := New("n1")
 	v.Put(parse[corev1.Node](t, `{metadata: {name: n1}, status: {addresses: [{type: InternalIP, address: 10.0.0.1}]}}`))
 	v.Put(parse[corev1.Service](t, `{metadata: {namespace: tenant, name: x},
-spec: {clusterIP: 10.96.0.6, externalIPs: [10.0.0.1], ports: [{port: 80, protocol: TCP}]}}`))
-	for _, step := range []struct{ balancerPort, want int }{{81, 1}, {80, 0}, {82, 1}} {
-		v.Put(parse[corev1.Service](t, fmt.Sprintf(`{metadata: {namespace: demo, name: web},
-spec: {type: LoadBalancer, clusterIP: 10.96.0.5, ports: [{port: %d, protocol: TCP}]}}`, step.balancerPort)))
+spec: {clusterIP: 10.96.0.6, externalIPs: [10.0.0.1], ports: [{port: 80, protocol: TCP}, {port: 81, protocol: TCP}]}}`))
+	expect := func(step, want string) {
 		var cfg svcproxy.Config
 		v.rules.update(&cfg)
-		if got := cfg.Services.Get("tenant/x").ExternalIPs; len(got) != step.want {
-			t.Errorf("beside a load balancer for port %d, the tenant has the external IPs %v, want %d", step.balancerPort, got, step.want)
+		ports := cfg.Services.Get("tenant/x").Ports
+		if got := fmt.Sprint(ports[0].Contested, ports[1].Contested); got != want {
+			t.Errorf("%s: the tenant's ports are contested: %s, want %s", step, got, want)
 		}
 	}
+	expect("alone", "false false")
+	v.Put(parse[corev1.Service](t, `{metadata: {namespace: demo, name: web},
+spec: {type: LoadBalancer, clusterIP: 10.96.0.5, ports: [{port: 80, protocol: TCP}]}}`))
+	expect("beside a load balancer", "true false")
+	v.Put(parse[corev1.ConfigMap](t, `{metadata: {namespace: kube-system, name: wherry}, data: {load-balancer: none}}`))
+	expect("with another provider", "false false")
 }

@@ -42,7 +42,6 @@ func (p *podRecord) fail(why *problem, eventType string) {
 // evict makes the pod fail, unless it ends anyway.
 func (p *podRecord) evict(why *problem) {
 	if !p.ending() && !p.over() {
-		p.state.hurried = true
 		p.fail(why, corev1.EventTypeWarning)
 	}
 }
