@@ -4,6 +4,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -125,7 +127,7 @@ func TestRepeatedDeletionRevivesNoToken(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := accounts.User(t.Context(), token); err == nil {
-		t.Error("the token is valid an hour after its pod's first deletion")
+	if _, err := accounts.User(t.Context(), token); !strings.Contains(fmt.Sprint(err), "has been deleted") {
+		t.Errorf("an hour after its pod's first deletion, the token gives %v, want an error about the deletion", err)
 	}
 }

@@ -192,7 +192,7 @@ func (a *authenticator) authHeader() http.Header {
 	for name := range strings.SplitSeq(strings.Join(h["Connection"], ","), ",") {
 		h.Del(strings.TrimSpace(name)) // the backend will not get it either
 	}
-	for _, name := range []string{"Connection", "Upgrade", "Keep-Alive", "Te", "Expect", "Proxy-Authorization", "Proxy-Connection"} {
+	for _, name := range hopByHop {
 		h.Del(name)
 	}
 	a.setIdentity(h)

@@ -40,6 +40,9 @@ func hasPrefix(name, prefix string) bool {
 
 func sameName(a, b string) bool { return len(a) == len(b) && hasPrefix(a, b) }
 
+// hopByHop has the headers that concern only the connection to the proxy.
+var hopByHop = []string{"Connection", "Upgrade", "Keep-Alive", "Te", "Expect", "Proxy-Authorization", "Proxy-Connection"}
+
 // isForwarding reports whether backends take a header for a proxy's statement about the request.
 func isForwarding(name string) bool {
 	return hasPrefix(name, "X-Forwarded") || hasPrefix(name, "X-Original-") ||

@@ -163,13 +163,13 @@ const (
 // find returns the first route that matches in our reading, or nil. It adds to m.passed until a route matches in all readings.
 // certain means that the winner itself does.
 func (m *matcher) find(path string, used meters) (winner *route, certain bool) {
-	endsSearch := func(r *route) bool {
+	visit := func(r *route) (done bool) {
 		if r.regexp == nil && !r.matches(path, nil) {
 			return false
 		}
 		f := inNoReading
 		if !m.isExhausted(r, used) {
-			f = m.fit(r, path, used)
+			f = m.compare(r, path, used)
 		}
 		if m.isExhausted(r, used) { // the route might have matched
 			f = inAnotherReading
@@ -184,7 +184,7 @@ func (m *matcher) find(path string, used meters) (winner *route, certain bool) {
 		return f == inAllReadings
 	}
 	for h := range m.listener.hostsOf(m.name) {
-		if h.first(path, endsSearch) != nil {
+		if h.first(path, visit) != nil {
 			break
 		}
 	}
@@ -196,8 +196,8 @@ func (m *matcher) isExhausted(r *route, used meters) bool {
 	return m.exhausted && used[r.Source.Namespace].used > maxSteps
 }
 
-// fit checks a route's conditions, and its path if that is an expression. It returns inAnotherReading only for a protected route.
-func (m *matcher) fit(r *route, path string, used meters) fit {
+// compare checks a route's conditions, and its path if that is an expression. It returns inAnotherReading only for a protected route.
+func (m *matcher) compare(r *route, path string, used meters) fit {
 	namespace := r.Source.Namespace
 	c := r.Conditions
 	if c != nil && c.GRPC && !isGRPC(m.request) {
@@ -287,7 +287,10 @@ func unclearFields(r *http.Request, fromProxy bool) map[fieldName]bool {
 	}
 	for name, values := range r.Header {
 		replaced := isForwarding(name) && !fromProxy
-		dropped := name == "Upgrade" && !upgrades
+		dropped := slices.Contains(hopByHop, name)
+		if name == "Upgrade" || name == "Connection" {
+			dropped = !upgrades
+		}
 		add(fieldName{name: cgiName(name)}, len(values) > 1 || replaced || dropped)
 	}
 	for pair := range strings.SplitSeq(r.URL.RawQuery, "&") {

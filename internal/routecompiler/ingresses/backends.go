@@ -54,7 +54,7 @@ func (s *backendSet) backend(namespace string, spec *networkingv1.IngressBackend
 	if spec.Service == nil {
 		return backend{fault: "a backend of the type resource is not supported", remedy: "name a Service"}
 	}
-	return s.find(backendRef{namespace, namespace, *spec.Service})
+	return s.find(backendRef{from: namespace, namespace: namespace, IngressServiceBackend: *spec.Service})
 }
 
 func (s *backendSet) find(ref backendRef) backend {

@@ -210,7 +210,11 @@ func TestGrantedBackendsCountForTheirRoute(t *testing.T) {
 		c.apply(fmt.Sprintf("HTTPRoute a/r%d: %s, hostnames: [a.test], rules: [%s]", route, onEdge, &rules))
 	}
 	c.apply("HTTPRoute b/victim: " + onEdge + ", hostnames: [b.test], rules: [{" + toWeb + "}]")
-	for _, p := range c.compiler.Compile(c).Problems {
+	problems := c.compiler.Compile(c).Problems
+	if !slices.ContainsFunc(problems, func(p Problem) bool { return p.Reason == reasonLimit }) {
+		t.Error("the routes reach no limit")
+	}
+	for _, p := range problems {
 		if p.Object.GetNamespace() == "b" {
 			t.Errorf("the owner of the Service has a problem: %s", p.Message)
 		}

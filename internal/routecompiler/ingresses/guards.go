@@ -68,7 +68,8 @@ func guarded(r *routing.Route, guards []*guard, b *budget) (*routing.Route, clos
 	}
 	if closed.fault != "" {
 		refusing := unavailable(r, closed.fault)
-		if matchesCredentials(r) { // otherwise the 503 would tell whether the condition holds
+		mayHavePasswords := func(g *guard) bool { return g.route.BasicAuth != nil || g.fault != "" }
+		if matchesCredentials(r) && slices.ContainsFunc(guards, mayHavePasswords) { // otherwise the 503 would tell whether the condition holds
 			refusing.Conditions = nil
 		}
 		return refusing, closed
@@ -143,6 +144,9 @@ func commonNetworks(a, b []netip.Prefix) (out []netip.Prefix) {
 }
 
 func matchesCredentials(r *routing.Route) bool {
+	if r.Canary != nil && strings.EqualFold(r.Canary.Header, "Authorization") {
+		return true
+	}
 	isCredentials := func(m routing.ValueMatch) bool { return strings.EqualFold(m.Name, "Authorization") }
 	return r.Conditions != nil && slices.ContainsFunc(r.Conditions.Headers, isCredentials)
 }

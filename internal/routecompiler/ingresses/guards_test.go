@@ -384,6 +384,15 @@ func TestNoRouteMatchesThePasswordsOfItsGateway(t *testing.T) {
 	}
 }
 
+func TestNoCanaryMatchesThePasswordsOfItsClass(t *testing.T) {
+	g := &guard{route: routing.Route{BasicAuth: &routing.BasicAuth{}}}
+	for header, refused := range map[string]bool{"Authorization": true, "X-Canary": false} {
+		if closed := g.addTo(&routing.Route{Canary: &routing.Canary{Header: header}}); (closed.fault != "") != refused {
+			t.Errorf("a canary by %s has the fault %q, want one: %t", header, closed.fault, refused)
+		}
+	}
+}
+
 func TestPolicySelectsAGatewayByTheLabelsOfItsPods(t *testing.T) {
 	c := newGatewayCluster(t)
 	c.apply(edge(twoListeners, "infrastructure: {labels: {app: edge}}"), plainApp,

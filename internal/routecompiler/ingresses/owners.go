@@ -87,7 +87,7 @@ type hostOwners struct {
 
 // assign creates the hosts, and returns the new record. A namespace keeps a recorded host while any of its Ingresses
 // or routes names the host. A canary acquires no host.
-// The waiting namespaces keep all their recorded hosts.
+// The waiting namespaces keep all their recorded hosts but wildcards.
 func (o *hostOwners) assign(list []*ingress, old map[string]string, waiting map[string]bool) map[string]string {
 	record := make(map[string]string, len(old))
 	sizes := map[string]int{}
@@ -101,8 +101,8 @@ func (o *hostOwners) assign(list []*ingress, old map[string]string, waiting map[
 	}
 	o.hosts[routing.AnyHost] = &host{Host: &routing.Host{}}
 	for key, namespace := range old {
-		if waiting[namespace] {
-			assign(strings.Replace(key, "_", "*", 1), namespace)
+		if waiting[namespace] && !strings.HasPrefix(key, recordKey("*")) {
+			assign(key, namespace)
 		}
 	}
 	var claimants []*ingress

@@ -133,7 +133,7 @@ func (b *gatewayBuilder) reference(r *route, ref gatewayv1.BackendObjectReferenc
 		return fail(fault)
 	}
 	service := networkingv1.IngressServiceBackend{Name: key.Name, Port: networkingv1.ServiceBackendPort{Number: *ref.Port}}
-	target := b.backends.find(backendRef{r.Namespace, key.Namespace, service})
+	target := b.backends.find(backendRef{from: r.Namespace, namespace: key.Namespace, IngressServiceBackend: service})
 	if target.fault != "" {
 		if target.remedy == createService {
 			target.remedy = "create it in the namespace " + key.Namespace

@@ -154,7 +154,7 @@ func podTarget(podLabels map[string]string) target {
 type Subject struct {
 	Kind   string
 	Object metav1.Object
-	// PodLabels is the result of that function for a Gateway.
+	// PodLabels has the labels of a Gateway's pods; see [PodLabels].
 	PodLabels map[string]string
 	// Section is the name of a listener. If it is empty, a policy for any section counts.
 	Section string
