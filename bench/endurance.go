@@ -37,17 +37,17 @@ func (b *bench) endurance(ctx context.Context) error {
 			"daemons have their anonymous memory, and processor time is that of the whole host.", n.household),
 		head: []string{"after", "PSS of Wherry", "controld", "noded", "processor time"},
 	}
-	err = b.withSystems(ctx, images, func(ctx context.Context, s, _ *system) {
-		on, _ := s.boot(ctx)
-		defer s.powerOff(ctx)
-		s.limitMemory(on, enduranceLimit)
-		s.firstPod(on, "first", "serve0")
-		t.note("%s", s.gatewayGrowth(on, n.rest))
-		s.moveIn(on, n.household)
-		s.sampleMemory(on, b.length, t)
-		s.checkApps(on, n.apps)
+	err = b.withSystems(ctx, images, []product{wherryIn(b.bin)}, func(ctx context.Context, systems []*system) {
+		s := systems[0]
+		s.boot(ctx)
+		s.limitMemory(ctx, enduranceLimit)
+		s.firstPod(ctx, "first", "serve0")
+		t.note("%s", s.gatewayGrowth(ctx, n.rest))
+		s.moveIn(ctx, n.household)
+		s.sampleMemory(ctx, b.length, t)
+		s.checkApps(ctx, n.apps)
 		if b.profiles != "" {
-			s.saveProfiles(on, b.profiles)
+			s.saveProfiles(ctx, b.profiles)
 		}
 	})
 	b.out.show(t)

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/testbed"
+	"github.com/wherry-project/wherry/internal/testkit/paired"
 )
 
 const (
@@ -180,12 +181,12 @@ func (r *ingressRun) compare(ctx context.Context, d *ingressBed, size int) error
 		peer = ""
 	}
 	for i, p := range d.proxies {
-		ratio := medianRatio(rates[0], rates[i])
+		ratio := paired.Divide(rates[0], rates[i])
 		verdict := ""
 		if p.name == peer {
-			verdict = goal(ratio >= least, fmt.Sprintf("≥ %.1f", least))
+			verdict = goal(ratio.Middle >= least, fmt.Sprintf("≥ %.1f", least))
 		}
-		r.rates.add(name, p.name, perSecond(median(rates[i])), fmt.Sprintf("%.0f µs", median(costs[i])/1e3), fmt.Sprintf("%.2f", ratio), verdict)
+		r.rates.add(name, p.name, perSecond(median(rates[i])), fmt.Sprintf("%.0f µs", median(costs[i])/1e3), ratio.String(), verdict)
 	}
 	return nil
 }

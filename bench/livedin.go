@@ -30,28 +30,34 @@ func (h household) String() string {
 
 // measureLivedIn takes the figures of a cluster that is in use. The idle figures come before the first reboot, so they include
 // what the installation has left behind.
-func (s *system) measureLivedIn(ctx context.Context, n counts) {
-	on, _ := s.boot(ctx)
-	s.firstPod(on, "first", "serve0")
-	s.installGatewayAPI(on)
-	s.moveIn(on, n.household)
-	s.check(pause(on, 2*n.rest))
-	s.idleLivedIn(on, n.idle)
-	s.coldGet(on, n)
-	var boots samples
-	for range n.rounds {
-		s.check(pause(on, time.Second)) // the start times of containers are whole seconds
-		s.exec(on, "sync", "-f", "/var")
-		s.powerOff(ctx)
-		var began time.Time
-		on, began = s.boot(ctx)
-		s.retry(on, func() error { _, err := s.try(on, 0, "GET", "/readyz", ""); return err })
-		s.watch(on, defaultPods)
-		s.runOperators(on, n.kinds)
-		boots = append(boots, s.await(on, s.readySinceBoot(), podNames("app", n.apps)...).Sub(began))
+func (p *pair) measureLivedIn(ctx context.Context) {
+	for _, s := range p.systems {
+		s.boot(ctx)
+		s.firstPod(ctx, "first", "serve0")
+		s.installGatewayAPI(ctx)
+		s.moveIn(ctx, p.household)
+		s.check(pause(ctx, p.rest))
 	}
-	s.took(fmt.Sprintf("lived-in: power on → %d pods Ready", n.apps), boots, 5)
-	s.powerOff(ctx)
+	written := gauge{
+		name:       "lived-in: written in an idle hour",
+		unit:       func(rate float64) string { return inBytes(rate * time.Hour.Seconds()) },
+		goal:       3,
+		read:       (*system).bytesWritten,
+		cumulative: true,
+	}
+	p.observe(ctx, p.idle, processorGauge("lived-in: idle processor time", 6), written, memoryGauge("lived-in: memory", 9))
+	p.inTurns(ctx, "get", p.many, (*system).coldGet)
+	p.onBoth(ctx, (*system).shutDown)
+	p.inTurns(ctx, "boot", p.few, func(s *system, ctx context.Context, _ int) {
+		s.check(pause(ctx, time.Second)) // the start times of containers are whole seconds
+		s.boot(ctx)
+		s.retry(ctx, func() error { _, err := s.try(ctx, 0, "GET", "/readyz", ""); return err })
+		s.watch(ctx, defaultPods)
+		s.runOperators(ctx, p.kinds)
+		ready := s.await(ctx, readySinceBoot, podNames("app", p.apps)...)
+		s.took(fmt.Sprintf("lived-in: power on → %d pods Ready", p.apps), ready.Sub(s.booted), 5)
+		s.shutDown(ctx)
+	})
 }
 
 // post creates an object.
@@ -100,7 +106,7 @@ func (s *system) moveIn(ctx context.Context, h household) {
 	for i, name := range apps {
 		s.installApp(ctx, name, i%4 == 0)
 	}
-	s.await(ctx, s.readySinceBoot(), apps...)
+	s.await(ctx, readySinceBoot, apps...)
 }
 
 // createSecret creates a Secret with size bytes of base64, which is how helm stores a compressed release.
@@ -136,36 +142,23 @@ func (s *system) installApp(ctx context.Context, name string, exec bool) {
 		}},
 		"volumes": []object{{"name": "config", "configMap": meta}},
 	}
-	s.post(ctx, "/apis/apps/v1/namespaces/default/deployments", object{
+	s.post(ctx, deployments, object{
 		"apiVersion": "apps/v1", "kind": "Deployment", "metadata": meta,
 		"spec": object{"selector": object{"matchLabels": labels}, "template": object{"metadata": object{"labels": labels}, "spec": pod}},
 	})
 }
 
-func (s *system) idleLivedIn(ctx context.Context, length time.Duration) {
-	written := s.bytesWritten(ctx)
-	s.idleProcessor(ctx, "lived-in: idle processor time", length, 8)
-	written = s.bytesWritten(ctx) - written
-	s.sized(fmt.Sprintf("lived-in: written in %.3g idle minutes", length.Minutes()), written, 3)
-	s.sized("lived-in: memory", s.memory(ctx), 8)
-}
-
 // bytesWritten syncs the host's disk, and returns how much the block device has received, including the journal.
-func (s *system) bytesWritten(ctx context.Context) int64 {
+func (s *system) bytesWritten(ctx context.Context) float64 {
 	out := s.exec(ctx, "sh", "-ec", `sync -f /var; awk '{ print $7 }' /sys/dev/block/$(mountpoint -d /var)/stat`)
-	var sectors int64
+	var sectors float64
 	_, err := fmt.Sscan(out, &sectors)
 	s.check(err)
 	return sectors * 512
 }
 
-// coldGet runs a kubectl that has to discover the API first.
-func (s *system) coldGet(ctx context.Context, n counts) {
-	var gets samples
-	for i := range 5 * n.rounds {
-		began := time.Now()
-		s.exec(ctx, s.kubectl, "--kubeconfig", s.kubeconfig, "--cache-dir", fmt.Sprint("/run/kubectl", i), "get", "pods")
-		gets = append(gets, time.Since(began))
-	}
-	s.took("lived-in: kubectl get with a cold cache", gets, 3)
+// coldGet runs the system's own kubectl, which has to discover the API first.
+func (s *system) coldGet(ctx context.Context, round int) {
+	command := fmt.Sprintf("kubectl --kubeconfig %s --cache-dir /run/kubectl%d get pods", s.kubeconfig, round)
+	s.took("lived-in: get pods with a cold cache", s.timed(ctx, command, "app0"), 2)
 }

@@ -14,6 +14,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -33,9 +34,12 @@ type bench struct {
 	nodes    []int           // numbers of simulated nodes
 	root     string          // of the repository, if its pages and charts are to be written
 	upstream string          // directory of Kubernetes' programs
+	engine   string          // directory of Docker's programs
+	against  string          // directory of the build of Wherry that replaces the peer; "" for none
+	steps    *regexp.Regexp
 	quick    bool
 	scene    string        // of the comparison; "" for all
-	idle     time.Duration // for which the lived-in scene is idle in the comparison
+	idle     time.Duration // for which the lived-in scene is idle in each round
 	length   time.Duration // of the part endurance
 	profiles string        // directory for the profiles of the part endurance; "" for none
 	traefik  string        // the program; "" if it is not installed
@@ -52,6 +56,8 @@ const defaultParts = "pods,scale,ingress"
 
 func parts() []part {
 	return []part{
+		{"docker", "the commands that people type, volumes, the network and idle costs, beside Docker Compose", (*bench).docker},
+		{"swarm", "the same beside Docker Swarm, as far as Swarm has such commands", (*bench).swarm},
 		{"kubernetes", "what users wait for, and memory, beside Kubernetes on one node; needs -kubernetes", (*bench).kubernetes},
 		{"endurance", "the memory of a cluster that is lived in, for an hour within 512 MiB", (*bench).endurance},
 		{"pods", "pod created → Running, beside the kernel's and libcontainer's floor", (*bench).pods},
@@ -75,6 +81,7 @@ func run(ctx context.Context) (err error) {
 		bin:   os.Getenv("WHERRY_BIN"),
 		out:   &report{to: os.Stdout},
 		beds:  map[[2]int]*bed{},
+		steps: regexp.MustCompile(""),
 		nodes: []int{100, 300, 1000},
 	}
 	var only, write, parent string
@@ -82,13 +89,16 @@ func run(ctx context.Context) (err error) {
 	flag.StringVar(&parent, "dir", "/var/tmp", "directory for all data, on the disk to be measured")
 	flag.StringVar(&write, "write", "", "path of bench/results.md, to replace the results of these parts in the repository")
 	flag.DurationVar(&b.cell, "cell", 3*time.Second, "duration of each measurement of the ingress")
-	flag.IntVar(&b.rounds, "rounds", 5, "rounds of the part ingress")
+	flag.IntVar(&b.rounds, "rounds", 8, "rounds of each comparison; short steps have five times as many, and an interval needs 6")
 	installed, _ := exec.LookPath("traefik") // Traefik is optional
 	flag.StringVar(&b.traefik, "traefik", installed, "absolute path of Traefik, a peer in the part ingress")
 	flag.StringVar(&b.upstream, "kubernetes", "", "directory with "+upstreamPrograms)
-	flag.BoolVar(&b.quick, "quick", false, "use tiny counts in the parts kubernetes and endurance, to try them out")
-	flag.StringVar(&b.scene, "scene", "", "limit the part kubernetes to the scene empty or lived-in")
-	flag.DurationVar(&b.idle, "idle", 10*time.Minute, "how long the part kubernetes measures the idle lived-in cluster")
+	flag.BoolVar(&b.quick, "quick", false, "use tiny counts in the parts docker, swarm, kubernetes and endurance, to try them out")
+	flag.StringVar(&b.engine, "docker", "", "absolute path of the directory that scripts/docker.sh has written")
+	flag.StringVar(&b.against, "against", "", "absolute path of another build's bin, which replaces Docker or Kubernetes as the peer")
+	flag.StringVar(&b.scene, "scene", "", "measure only this scene of a comparison")
+	flag.TextVar(b.steps, "steps", b.steps, "measure only the steps of a comparison that match this regular expression")
+	flag.DurationVar(&b.idle, "idle", time.Minute, "how long the lived-in cluster is idle in each round")
 	flag.DurationVar(&b.length, "length", time.Hour, "duration of the part endurance without -quick, such as 10m")
 	flag.StringVar(&b.profiles, "profiles", "", "absolute path of a directory for the daemons' profiles at the end of the part endurance")
 	flag.Func("nodes", "numbers of simulated nodes, separated by commas; default 100,300,1000", numbers(&b.nodes))
@@ -112,10 +122,10 @@ func run(ctx context.Context) (err error) {
 		return fmt.Errorf("%q is not a flag; see -help", flag.Arg(0))
 	case b.rounds < 1 || b.cell < 100*time.Millisecond:
 		return errors.New("-rounds must be 1 or more, -cell 100ms or more")
-	case b.scene != "" && !slices.ContainsFunc(scenes(), func(s scene) bool { return s.name == b.scene }):
-		return fmt.Errorf("there is no scene %q; see -help", b.scene)
-	case write != "" && (len(chosen) > 1 || b.scene != ""):
-		return errors.New("-write needs a single part in -only, and all its scenes")
+	case b.against != "" && !isVisibleToHosts(b.against):
+		return errors.New("-against needs an absolute path outside /var and /run")
+	case write != "" && (len(chosen) > 1 || b.scene+b.steps.String()+b.against != ""):
+		return errors.New("-write needs a single part in -only, without -scene, -steps and -against")
 	case os.Geteuid() != 0:
 		return errors.New("the benchmarks create pods, namespaces and cgroups: run them as root")
 	case b.bin == "":

@@ -59,7 +59,7 @@ func (s *system) installOperator(ctx context.Context, i int) {
 // runOperators does what idle operators do, until the boot ends. It returns when all operators have listed their objects.
 // The operators run in this process, so their own memory and processor time are not measured.
 func (s *system) runOperators(ctx context.Context, kinds int) {
-	ctx = klog.NewContext(ctx, klog.Logger{}) // the reflectors would log each power cut
+	ctx = klog.NewContext(s.untilPowerOff(ctx), klog.Logger{}) // the reflectors would log each power cut
 	parallel(operators, operators, func(_, i int) {
 		kube, custom, err := s.operatorClients(ctx, operatorName(i))
 		s.check(err)

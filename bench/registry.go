@@ -54,10 +54,8 @@ func (r *registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 // newRegistry makes the images with the tags pause, serve0 and serve1, and big0 and so on, of which no two share a large layer.
 func (b *bench) newRegistry(ctx context.Context, layers string, bigs int) (*registry, error) {
 	program := filepath.Join(b.dir, "serve")
-	gcc := exec.CommandContext(ctx, "gcc", "-Os", "-static", "-s", "-o", program, "-x", "c", "-")
-	gcc.Stdin = strings.NewReader(serveSource)
-	if said, err := gcc.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("compile serve.c: %w: %s", err, said)
+	if err := compile(ctx, serveSource, program); err != nil {
+		return nil, err
 	}
 	small, err := tarSegment(ctx, b.dir, "serve")
 	if err != nil {
@@ -93,6 +91,16 @@ func (b *bench) newRegistry(ctx context.Context, layers string, bigs int) (*regi
 		err = errors.Join(err, r.add(fmt.Sprint("big", n), nil, append(image, top)...))
 	}
 	return r, err
+}
+
+// compile writes a static program from C source.
+func compile(ctx context.Context, source, program string) error {
+	gcc := exec.CommandContext(ctx, "gcc", "-Os", "-static", "-s", "-o", program, "-x", "c", "-")
+	gcc.Stdin = strings.NewReader(source)
+	if said, err := gcc.CombinedOutput(); err != nil {
+		return fmt.Errorf("compile %s: %w: %s", filepath.Base(program), err, said)
+	}
+	return nil
 }
 
 // segment is a part of a layer's tar, and the same as one member of a gzip file.

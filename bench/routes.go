@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/testbed"
+	"github.com/wherry-project/wherry/internal/testkit/paired"
 )
 
 // gatewayJSON has no address, so the Gateway gets port 80 of the node, as Ingresses do.
@@ -45,12 +46,12 @@ func (r *ingressRun) measureRoutes(ctx context.Context, ingresses *ingressBed) (
 		return err
 	}
 	for i, row := range rows {
-		ratio := medianRatio(rates[0], rates[i])
+		ratio := paired.Divide(rates[0], rates[i])
 		verdict := ""
 		if i > 0 {
-			verdict = goal(ratio >= row.least, fmt.Sprint("≥ ", row.least))
+			verdict = goal(ratio.Middle >= row.least, fmt.Sprint("≥ ", row.least))
 		}
-		r.routes.add(row.name, perSecond(median(rates[i])), fmt.Sprintf("%.0f µs", median(costs[i])/1e3), fmt.Sprintf("%.2f", ratio), verdict)
+		r.routes.add(row.name, perSecond(median(rates[i])), fmt.Sprintf("%.0f µs", median(costs[i])/1e3), ratio.String(), verdict)
 	}
 	return r.measureChanges(ctx, d, fmt.Sprint(ingressHosts, " HTTPRoutes"))
 }

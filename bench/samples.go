@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/paired"
 )
 
 // samples holds the durations of repeated measurements.
@@ -58,8 +60,8 @@ func median(s []float64) float64 {
 // inTurn measures each of n cases once per round, and returns the results by case.
 func inTurn(rounds, n int, measure func(i int) (float64, error)) ([][]float64, error) {
 	results := make([][]float64, n)
-	for range rounds {
-		for i := range n {
+	for round := range rounds {
+		for _, i := range paired.Order(round, n) {
 			r, err := measure(i)
 			if err != nil {
 				return nil, err
@@ -68,13 +70,4 @@ func inTurn(rounds, n int, measure func(i int) (float64, error)) ([][]float64, e
 		}
 	}
 	return results, nil
-}
-
-// medianRatio compares two cases of inTurn round by round.
-func medianRatio(a, b []float64) float64 {
-	var ratios []float64
-	for i := range a {
-		ratios = append(ratios, a[i]/b[i])
-	}
-	return median(ratios)
 }

@@ -12,79 +12,73 @@ import (
 
 const (
 	defaultPods = "/api/v1/namespaces/default/pods"
-	mapsOfScene = "/api/v1/namespaces/maps/configmaps"
+	defaultJobs = "/apis/batch/v1/namespaces/default/jobs"
+	deployments = "/apis/apps/v1/namespaces/default/deployments"
 	mapClients  = 64
 )
 
-// counts sizes the comparison.
+// counts sizes the comparisons.
 type counts struct {
-	rounds                  int // of boots, pulls, rollouts and late ports
-	single, burst, resident int // pods
-	job, replicas, maps     int
-	rest                    time.Duration // before memory is measured, and for measuring idle processor time
-	layers                  string        // see bigLayers
+	few, many           int // rounds of long steps, and of short steps
+	burst, resident     int // pods
+	job, replicas, maps int
+	services            int           // of the large Compose project
+	rest                time.Duration // before idle systems are measured
+	layers              string        // see bigLayers
 	household
 }
 
 func (b *bench) counts() counts {
 	if b.quick {
 		return counts{
-			rounds: 1, single: 2, burst: 2, resident: 2, job: 2, replicas: 1, maps: 100, rest: time.Second, layers: "lib",
+			few: 1, many: 1, burst: 2, resident: 2, job: 2, replicas: 1, maps: 100, services: 2, rest: time.Second, layers: "lib",
 			household: household{kinds: operators, apps: 2, secrets: 2, releases: 1, idle: 3 * time.Second},
 		}
 	}
 	return counts{
-		rounds: 3, single: 30, burst: 100, resident: 30, job: 50, replicas: 10, maps: 5000, rest: 30 * time.Second, layers: bigLayers,
+		few: b.rounds, many: 5 * b.rounds, burst: 100, resident: 30, job: 50, replicas: 10, maps: 5000, services: 20,
+		rest: 30 * time.Second, layers: bigLayers,
 		household: household{kinds: 140, apps: 60, secrets: 200, releases: 30, idle: b.idle},
 	}
 }
 
-// scene is a series of measurements that begins with a new cluster.
-type scene struct {
-	name    string
-	measure func(*system, context.Context, counts)
-}
-
-func scenes() []scene {
-	return []scene{{"lived-in", (*system).measureLivedIn}, {"empty", (*system).measureEmpty}}
-}
-
 // measureEmpty takes the figures of a cluster without applications. Memory comes first, while little has happened.
-func (s *system) measureEmpty(ctx context.Context, n counts) {
-	var boots samples
-	for i := range n.rounds + 1 { // the first boot creates the cluster and pulls the images
-		if i > 0 {
-			s.powerOff(ctx)
-		}
-		on, began := s.boot(ctx)
-		boots = append(boots, s.firstPod(on, fmt.Sprint("boot", i), fmt.Sprint("serve", i%2)).Sub(began))
-		if i == n.rounds {
-			s.idle(on, n)
-			for _, step := range []func(context.Context, counts){
-				s.singlePods, s.latePort, s.burst, s.job, s.rollout, s.execs, s.pulls, s.api,
-			} {
-				step(on, n)
-			}
-		}
+func (p *pair) measureEmpty(ctx context.Context) {
+	for _, s := range p.systems { // the first boot creates the cluster and pulls the image
+		s.boot(ctx)
+		s.firstPod(ctx, "first", "serve0")
+		s.shutDown(ctx)
 	}
-	s.took("boot → first pod's program runs", boots[1:], 0)
+	p.inTurns(ctx, "boot", p.few, func(s *system, ctx context.Context, round int) {
+		s.boot(ctx)
+		s.took("boot → first pod's program runs", s.firstPod(ctx, fmt.Sprint("boot", round), "serve0").Sub(s.booted), 0)
+		s.shutDown(ctx)
+	})
+	for _, s := range p.systems {
+		s.boot(ctx)
+		s.firstPod(ctx, "second", "serve1")
+		s.watch(ctx, defaultJobs)
+		s.watch(ctx, deployments)
+	}
+	p.observe(ctx, p.rest/3, processorGauge("idle processor time", 0), memoryGauge("idle memory", 8))
+	residents := podNames("resident", p.resident)
+	for _, s := range p.systems {
+		s.create(ctx, "serve0", "", residents...)
+		s.await(ctx, "Running", residents...)
+	}
+	p.observe(ctx, time.Second, memoryGauge(fmt.Sprintf("memory with %d pods", p.resident), 7))
+	p.run(ctx, p.execs(residents[0]))
+	for _, s := range p.systems {
+		s.remove(ctx, residents...)
+	}
+	p.run(ctx, p.singlePods(), p.latePort(), p.bursts(), p.jobs(), p.rollouts(), p.pulls())
+	p.measureAPI(ctx)
+}
+
+// shutDown is powerOff without the loss of recent writes.
+func (s *system) shutDown(ctx context.Context) {
+	s.exec(ctx, "sync", "-f", "/var")
 	s.powerOff(ctx)
-}
-
-// took records the median of durations.
-func (s *system) took(name string, all samples, goal float64) {
-	s.figures = append(s.figures, figure{name: name, value: all.at(50).Seconds(), text: duration(all.at(50)), goal: goal})
-}
-
-// sized records an amount of memory or data.
-func (s *system) sized(name string, bytes int64, goal float64) {
-	s.figures = append(s.figures, figure{name: name, value: float64(bytes), text: fmt.Sprint(bytes>>20, " MiB"), goal: goal})
-}
-
-// idleProcessor waits for length, and records the processor time that the host has used meanwhile.
-func (s *system) idleProcessor(ctx context.Context, name string, length time.Duration, goal float64) {
-	share := s.processorShare(ctx, length)
-	s.figures = append(s.figures, figure{name: name, value: share, text: percent(share), goal: goal})
 }
 
 func duration(d time.Duration) string {
@@ -160,94 +154,101 @@ func (s *system) firstPod(ctx context.Context, name, tag string) time.Time {
 	return s.await(ctx, "Program", name)
 }
 
-func (s *system) idle(ctx context.Context, n counts) {
-	s.check(pause(ctx, n.rest))
-	s.idleProcessor(ctx, "idle processor time", n.rest, 0)
-	s.sized("idle memory", s.memory(ctx), 8)
-	pods := podNames("resident", n.resident)
-	s.create(ctx, "serve0", "", pods...)
-	s.await(ctx, "Running", pods...)
-	s.check(pause(ctx, n.rest))
-	s.sized(fmt.Sprintf("memory with %d pods", n.resident), s.memory(ctx), 7)
-	s.remove(ctx, pods...)
-}
-
-func (s *system) singlePods(ctx context.Context, n counts) {
-	var program, running, gone samples
-	pods := podNames("single", n.single)
-	for i, name := range pods {
-		s.check(pause(ctx, time.Duration(30+i*37%100)*time.Millisecond)) // out of step with either system's timers
-		began := s.create(ctx, "serve0", "", name)
-		program = append(program, s.await(ctx, "Program", name).Sub(began))
-		running = append(running, s.await(ctx, "Running", name).Sub(began))
+func (p *pair) singlePods() step {
+	return step{
+		name:   "pod",
+		rounds: p.many,
+		prepare: func(s *system, ctx context.Context, round int) {
+			s.check(pause(ctx, time.Duration(round*370%1000)*time.Millisecond)) // out of step with either system's timers
+		},
+		measure: func(s *system, ctx context.Context, round int) {
+			name := fmt.Sprint("single", round)
+			began := s.create(ctx, "serve0", "", name)
+			s.took("create a pod → Running", s.await(ctx, "Running", name).Sub(began), 14)
+			s.took("create a pod → its program runs", s.await(ctx, "Program", name).Sub(began), 0)
+		},
+		undo: func(s *system, ctx context.Context, round int) {
+			s.took("delete a pod → gone", s.remove(ctx, fmt.Sprint("single", round)), 0)
+		},
 	}
-	for _, name := range pods {
-		gone = append(gone, s.remove(ctx, name))
+}
+
+func (p *pair) latePort() step {
+	return step{
+		name:   "ready",
+		rounds: p.few,
+		measure: func(s *system, ctx context.Context, round int) {
+			name := fmt.Sprint("late", round)
+			s.create(ctx, "serve0", `"args": ["300"], "readinessProbe": {"httpGet": {"port": 80}},`, name)
+			s.took("start → Ready, port opens after 300 ms", s.await(ctx, "Ready", name).Sub(s.await(ctx, "Program", name)), 1)
+		},
+		undo: func(s *system, ctx context.Context, round int) { s.remove(ctx, fmt.Sprint("late", round)) },
 	}
-	s.took("create a pod → its program runs", program, 0)
-	s.took("create a pod → Running", running, 14)
-	s.took("delete a pod → gone", gone, 0)
 }
 
-func (s *system) latePort(ctx context.Context, n counts) {
-	var ready samples
-	for _, name := range podNames("late", n.rounds) {
-		s.create(ctx, "serve0", `"args": ["300"], "readinessProbe": {"httpGet": {"port": 80}},`, name)
-		ready = append(ready, s.await(ctx, "Ready", name).Sub(s.await(ctx, "Program", name)))
-		s.remove(ctx, name)
+func (p *pair) bursts() step {
+	pods := func(round int) []string { return podNames(fmt.Sprint("burst", round, "-"), p.burst) }
+	return step{
+		name:   "burst",
+		rounds: p.few,
+		measure: func(s *system, ctx context.Context, round int) {
+			began := s.create(ctx, "serve0", "", pods(round)...)
+			s.took(fmt.Sprintf("%d pods at once → Running", p.burst), s.await(ctx, "Running", pods(round)...).Sub(began), 8)
+		},
+		undo: func(s *system, ctx context.Context, round int) { s.remove(ctx, pods(round)...) },
 	}
-	s.took("start → Ready, port opens after 300 ms", ready, 0)
-	s.figures[len(s.figures)-1].limit = 500 * time.Millisecond
 }
 
-func (s *system) burst(ctx context.Context, n counts) {
-	pods := podNames("burst", n.burst)
-	began := s.create(ctx, "serve0", "", pods...)
-	s.took(fmt.Sprintf("%d pods at once → Running", n.burst), samples{s.await(ctx, "Running", pods...).Sub(began)}, 10)
-	s.remove(ctx, pods...)
-}
-
-func (s *system) job(ctx context.Context, n counts) {
-	const jobs = "/apis/batch/v1/namespaces/default/jobs"
-	s.watch(ctx, jobs)
-	began := time.Now()
-	s.do(ctx, "POST", jobs, fmt.Sprintf(`{"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "job"},
-		"spec": {"completions": %d, "parallelism": 10, "template": {"spec": %s}}}`,
-		n.job, s.podSpec("Never", "serve0", `"args": ["echo", "x"],`)))
-	s.took(fmt.Sprintf("Job of %d pods, 10 at a time", n.job), samples{s.await(ctx, "Complete", "job").Sub(began)}, 10)
-	s.removeOwner(ctx, jobs+"/job")
-}
-
-func (s *system) rollout(ctx context.Context, n counts) {
-	const deployments = "/apis/apps/v1/namespaces/default/deployments"
-	s.watch(ctx, deployments)
-	s.do(ctx, "POST", deployments, fmt.Sprintf(`{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"},
-		"spec": {"replicas": %d, "selector": {"matchLabels": {"app": "web"}},
-		"template": {"metadata": {"labels": {"app": "web"}}, "spec": %s}}}`,
-		n.replicas, s.podSpec("Always", "serve0", "")))
-	s.await(ctx, "Rolled1", "web")
-	var rolled samples
-	for i := range n.rounds {
-		began := time.Now()
-		patch := `{"spec": {"template": {"spec": ` + s.podSpec("Always", "serve1", fmt.Sprintf(`"args": ["%d"],`, i)) + `}}}`
-		s.do(ctx, "PATCH", deployments+"/web", patch, "Content-Type", "application/merge-patch+json")
-		rolled = append(rolled, s.await(ctx, fmt.Sprint("Rolled", i+2), "web").Sub(began))
+func (p *pair) jobs() step {
+	return step{
+		name:   "job",
+		rounds: p.few,
+		measure: func(s *system, ctx context.Context, round int) {
+			name := fmt.Sprint("job", round)
+			began := time.Now()
+			s.do(ctx, "POST", defaultJobs, fmt.Sprintf(`{"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": %q},
+				"spec": {"completions": %d, "parallelism": 10, "template": {"spec": %s}}}`,
+				name, p.job, s.podSpec("Never", "serve0", `"args": ["echo", "x"],`)))
+			s.took(fmt.Sprintf("Job of %d pods, 10 at a time", p.job), s.await(ctx, "Complete", name).Sub(began), 10)
+		},
+		undo: func(s *system, ctx context.Context, round int) {
+			s.removeOwner(ctx, fmt.Sprint(defaultJobs, "/job", round))
+		},
 	}
-	s.took(fmt.Sprintf("rollout of %d replicas", n.replicas), rolled, 0)
-	s.removeOwner(ctx, deployments+"/web")
 }
 
-func (s *system) execs(ctx context.Context, n counts) {
-	s.create(ctx, "serve0", "", "exec")
-	s.await(ctx, "Running", "exec")
-	var trips samples
-	for i := 0; i < n.single && ctx.Err() == nil; i++ {
-		took, err := s.echo(ctx, "exec")
-		s.check(err)
-		trips = append(trips, took)
+func (p *pair) rollouts() step {
+	name := func(round int) string { return fmt.Sprint("web", round) }
+	return step{
+		name:   "rollout",
+		rounds: p.few,
+		prepare: func(s *system, ctx context.Context, round int) {
+			s.do(ctx, "POST", deployments, fmt.Sprintf(`{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": %q},
+				"spec": {"replicas": %d, "selector": {"matchLabels": {"app": "web"}},
+				"template": {"metadata": {"labels": {"app": "web"}}, "spec": %s}}}`,
+				name(round), p.replicas, s.podSpec("Always", "serve0", "")))
+			s.await(ctx, "Rolled1", name(round))
+		},
+		measure: func(s *system, ctx context.Context, round int) {
+			began := time.Now()
+			patch := `{"spec": {"template": {"spec": ` + s.podSpec("Always", "serve1", "") + `}}}`
+			s.do(ctx, "PATCH", deployments+"/"+name(round), patch, "Content-Type", "application/merge-patch+json")
+			s.took(fmt.Sprintf("rollout of %d replicas", p.replicas), s.await(ctx, "Rolled2", name(round)).Sub(began), 0)
+		},
+		undo: func(s *system, ctx context.Context, round int) { s.removeOwner(ctx, deployments+"/"+name(round)) },
 	}
-	s.took("exec round trip", trips, 5)
-	s.remove(ctx, "exec")
+}
+
+func (p *pair) execs(pod string) step {
+	return step{
+		name:   "exec",
+		rounds: p.many,
+		measure: func(s *system, ctx context.Context, _ int) {
+			took, err := s.echo(ctx, pod)
+			s.check(err)
+			s.took("exec round trip", took, 4)
+		},
+	}
 }
 
 // echo runs a command in a pod over a new WebSocket, as kubectl does. It returns the time from the TLS handshake until
@@ -279,49 +280,52 @@ func (s *system) echo(ctx context.Context, pod string) (time.Duration, error) {
 	return time.Since(began), nil
 }
 
-func (s *system) pulls(ctx context.Context, n counts) {
-	var pulled samples
-	for _, name := range podNames("big", n.rounds) {
-		began := s.create(ctx, name, "", name)
-		pulled = append(pulled, s.await(ctx, "Program", name).Sub(began))
-		s.await(ctx, "Running", name)
-		s.remove(ctx, name)
-		s.exec(ctx, "sync", "-f", "/var") // a system that has not synced must not slow its next measurement
+func (p *pair) pulls() step {
+	return step{
+		name:   "pull",
+		rounds: p.few,
+		measure: func(s *system, ctx context.Context, round int) {
+			name := fmt.Sprint("big", round)
+			began := s.create(ctx, name, "", name)
+			s.took("pull a big image → its program runs", s.await(ctx, "Program", name).Sub(began), 3)
+			s.await(ctx, "Running", name)
+		},
+		undo: func(s *system, ctx context.Context, round int) {
+			s.remove(ctx, fmt.Sprint("big", round))
+			s.exec(ctx, "sync", "-f", "/var") // a system that has not synced must not slow the next measurement
+		},
 	}
-	s.took("pull a big image → its program runs", pulled, 3)
 }
 
-func (s *system) api(ctx context.Context, n counts) {
-	s.do(ctx, "POST", "/api/v1/namespaces", `{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "maps"}}`)
-	get := func(client int, path string, header ...string) {
-		_, err := s.try(ctx, client, "GET", mapsOfScene+path, "", header...)
-		s.check(err)
-	}
-	for client := range systemConnections {
-		get(client, "")
-	}
-	rate := func(name string, calls int, goal float64, call func(client, i int)) {
-		began := time.Now()
-		parallel(calls, mapClients, call)
-		each := time.Since(began).Seconds() / float64(calls)
-		name = fmt.Sprintf("%s, %d clients", name, mapClients)
-		s.figures = append(s.figures, figure{name: name, value: each, text: perSecond(1 / each), goal: goal})
-	}
-	rate("create ConfigMaps", n.maps, 5, func(client, i int) {
-		_, err := s.try(ctx, client, "POST", mapsOfScene,
+// measureAPI reads and creates ConfigMaps. The creates come last, since they lengthen the list.
+func (p *pair) measureAPI(ctx context.Context) {
+	const maps = "/api/v1/namespaces/default/configmaps"
+	create := func(s *system, ctx context.Context, client, i int) {
+		_, err := s.try(ctx, client, "POST", maps,
 			fmt.Sprintf(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"m%d"},"data":{"v":"%0256d"}}`, i, i))
 		s.check(err)
-	})
-	rate("get ConfigMaps", 2*n.maps, 0, func(client, i int) { get(client, fmt.Sprint("/m", i%n.maps)) })
-	list := func(format, media string, goal float64) {
-		var lists samples
-		for range 3 * n.rounds {
-			began := time.Now()
-			get(0, "", "Accept", media)
-			lists = append(lists, time.Since(began))
-		}
-		s.took(fmt.Sprintf("list %d ConfigMaps, %s", n.maps, format), lists, goal)
 	}
-	list("JSON", "application/json", 3)
-	list("protobuf", protobufMedia, 0)
+	get := func(s *system, ctx context.Context, client, i int) {
+		_, err := s.try(ctx, client, "GET", fmt.Sprint(maps, "/m", i%p.maps), "")
+		s.check(err)
+	}
+	rate := func(verb string, goal float64, call func(s *system, ctx context.Context, client, i int)) step {
+		calls := p.maps / 10
+		return step{name: verb, rounds: p.many, measure: func(s *system, ctx context.Context, round int) {
+			began := time.Now()
+			parallel(calls, mapClients, func(client, i int) { call(s, ctx, client, p.maps+round*calls+i) })
+			s.record(fmt.Sprintf("%s ConfigMaps, %d clients", verb, mapClients), asRate, time.Since(began).Seconds()/float64(calls), goal)
+		}}
+	}
+	list := func(format, media string, goal float64) step {
+		return step{name: "list", rounds: p.many, measure: func(s *system, ctx context.Context, _ int) {
+			began := time.Now()
+			s.do(ctx, "GET", maps, "", "Accept", media)
+			s.took(fmt.Sprintf("list %d ConfigMaps, %s", p.maps, format), time.Since(began), goal)
+		}}
+	}
+	for _, s := range p.systems {
+		parallel(p.maps, mapClients, func(client, i int) { create(s, ctx, client, i) })
+	}
+	p.run(ctx, list("JSON", "application/json", 3), list("protobuf", protobufMedia, 0), rate("get", 0, get), rate("create", 4, create))
 }

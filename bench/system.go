@@ -29,21 +29,20 @@ const (
 	systemConnections = 4
 )
 
-// system is Wherry or Kubernetes, alone on one host of a testbed, and its client, which speaks JSON over HTTP/2.
+// system is Wherry or a peer, alone on one host of a testbed, and its client, which speaks JSON over HTTP/2.
 // The methods return no errors. The first error cancels their context, with the error as the cause, and the calls that
 // follow return at once.
 type system struct {
+	product
 	bed           *testbed.Testbed
 	host, address string
 	images        string // the repository
-	kubectl       string // the program
-	start         func(context.Context)
 	fail          func(error)
-	figures       []figure
+	figures       []*figure
 
 	// These belong to one boot.
 	background sync.WaitGroup
-	stop       context.CancelFunc
+	stops      []context.CancelFunc
 	booted     time.Time
 	kubeconfig string // the administrator's, on the host
 	config     *rest.Config
@@ -61,9 +60,17 @@ func (s *system) check(err error) {
 	}
 }
 
-// boot powers the host on and starts the system. It returns the context of this boot and the time of the start.
-func (s *system) boot(ctx context.Context) (context.Context, time.Time) {
-	ctx, s.stop = context.WithCancel(ctx)
+// untilPowerOff returns a context for background work.
+func (s *system) untilPowerOff(ctx context.Context) context.Context {
+	ctx, stop := context.WithCancel(ctx)
+	s.stops = append(s.stops, stop)
+	return ctx
+}
+
+// boot powers the host on and starts the system.
+func (s *system) boot(ctx context.Context) {
+	ctx = s.untilPowerOff(ctx)
+	s.seen = map[string]time.Time{}
 	s.check(s.bed.PowerOn(ctx, s.host))
 	packets, err := s.bed.ListenPacket(ctx, s.host, "udp", s.address+":9999")
 	s.check(err)
@@ -80,17 +87,19 @@ func (s *system) boot(ctx context.Context) (context.Context, time.Time) {
 		})
 	}
 	s.booted = time.Now()
-	s.start(ctx)
-	return ctx, s.booted
+	s.start(s, ctx)
 }
 
-// readySinceBoot returns the event for await at which the pod of an app is ready, and its container has started in this boot.
+// readySinceBoot is the event for await at which the pod of an app is ready, and its container has started in this boot.
 // After a power cut, the API still has the former status for a while.
-func (s *system) readySinceBoot() string { return fmt.Sprint("ReadySince", s.booted.UnixNano()) }
+const readySinceBoot = "ReadySinceBoot"
 
 // powerOff ends a boot.
 func (s *system) powerOff(ctx context.Context) {
-	s.stop()
+	for _, stop := range s.stops {
+		stop()
+	}
+	s.stops = nil
 	s.check(s.bed.PowerOff(context.WithoutCancel(ctx), s.host))
 	s.background.Wait()
 	for _, c := range s.clients {
@@ -104,6 +113,22 @@ func (s *system) exec(ctx context.Context, argv ...string) string {
 	out, err := s.bed.Exec(ctx, s.host, argv...)
 	s.check(err)
 	return out
+}
+
+// shell runs a script of bash after the product's prelude. $NODE is the host's address, and $IMAGES the images' repository.
+func (s *system) shell(ctx context.Context, script string) string {
+	return s.exec(ctx, "bash", "-ec", fmt.Sprintf("export NODE=%s IMAGES=%s\n%s\n%s", s.address, s.images, s.prelude, script))
+}
+
+// timed returns the time that a script takes, without the time to enter the host. The script must print want.
+func (s *system) timed(ctx context.Context, script, want string) time.Duration {
+	out := s.shell(ctx, "began=$EPOCHREALTIME\n"+script+"\necho microseconds $((${EPOCHREALTIME/./} - ${began/./}))")
+	out, number, _ := strings.Cut(out, "microseconds")
+	var micros time.Duration
+	if _, err := fmt.Sscan(number, &micros); err != nil || !strings.Contains(out, want) {
+		s.fail(errors.Join(fmt.Errorf("%s printed %q, want %q", script, out, want), err))
+	}
+	return micros * time.Microsecond
 }
 
 // spawn runs a daemon until the boot ends. The daemon finds its helpers in dir.
@@ -134,16 +159,15 @@ func (s *system) startWherry(ctx context.Context, bin string) {
 		both := fmt.Sprintf("name: %s\nadvertise-address: %s\n", s.host, s.address)
 		s.check(s.bed.WriteFile(s.host, "/etc/wherry/controld.yaml", []byte(both), 0o600))
 		s.check(s.bed.WriteFile(s.host, "/etc/wherry/noded.yaml", []byte(both+"max-pods: 250\n"), 0o600))
-		s.exec(ctx, testbed.Controld, "init")
+		s.exec(ctx, filepath.Join(bin, testbed.Controld), "init")
 	}
-	s.spawn(ctx, bin, testbed.Controld)
+	s.spawn(ctx, bin, filepath.Join(bin, testbed.Controld))
 	s.connect(kubeconfig)
 	if first {
 		s.retry(ctx, func() error { _, err := s.try(ctx, 0, "GET", "/readyz", ""); return err })
-		s.exec(ctx, "sh", "-ec", "KUBECONFIG="+kubeconfig+" wherry cluster token create --role node >/run/token\n"+
-			"noded join "+s.address+":7443 --token-file /run/token")
+		s.shell(ctx, "wherry cluster token create --role node >/run/token; noded join $NODE:7443 --token-file /run/token")
 	}
-	s.spawn(ctx, bin, testbed.Noded)
+	s.spawn(ctx, bin, filepath.Join(bin, testbed.Noded))
 }
 
 // connect prepares the clients from a kubeconfig of the host.
@@ -239,6 +263,7 @@ type watched struct {
 
 // watch follows a collection until the boot ends. Each type of event, phase and true condition becomes an event for await.
 func (s *system) watch(ctx context.Context, path string) {
+	ctx = s.untilPowerOff(ctx)
 	body, err := s.open(ctx, 1, "GET", path+"?watch=1&resourceVersion=0&timeoutSeconds=604800", "")
 	s.check(err)
 	if err != nil {
@@ -269,7 +294,7 @@ func (s *system) watch(ctx context.Context, path string) {
 			}
 			for _, c := range st.ContainerStatuses {
 				if c.Ready && !c.State.Running.StartedAt.Before(s.booted.Truncate(time.Second)) {
-					s.see(s.readySinceBoot() + " " + e.Object.Metadata.Labels.App)
+					s.see(readySinceBoot + " " + e.Object.Metadata.Labels.App)
 				}
 			}
 			if want > 0 && st.Replicas == want && st.UpdatedReplicas == want && st.AvailableReplicas == want {

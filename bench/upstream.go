@@ -60,9 +60,14 @@ func recordSysctls() (check func() error, err error) {
 	}, err
 }
 
+// isVisibleToHosts reports whether a path means the same in a testbed's host.
+func isVisibleToHosts(path string) bool {
+	return filepath.IsAbs(path) && !strings.HasPrefix(path, "/var/") && !strings.HasPrefix(path, "/run/")
+}
+
 // checkUpstream checks the directory of Kubernetes' programs.
 func checkUpstream(dir string) error {
-	if !filepath.IsAbs(dir) || strings.HasPrefix(dir, "/var/") || strings.HasPrefix(dir, "/run/") {
+	if !isVisibleToHosts(dir) {
 		return fmt.Errorf("KUBERNETES must be the absolute path of a directory outside /var and /run that has %s", upstreamPrograms)
 	}
 	for _, name := range strings.Fields(upstreamPrograms) {

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Unpacks Debian's Docker engine and conda-forge's docker-compose for `make suite NAME=docker`. It installs and starts nothing.
+# Unpacks Debian's Docker engine and conda-forge's docker-compose for the suites and the benchmark. It installs and starts nothing.
 #
 # usage: scripts/docker.sh DIRECTORY [dockerd]    with dockerd, only the engine
 set -euo pipefail
 out=$(realpath -m "${1:?usage: scripts/docker.sh DIRECTORY}")
+compose_version=5.5.1
 wanted=${2:-docker-compose}
 [[ ! -e $out/usr/bin/$wanted && ! -e $out/usr/sbin/$wanted ]] || exit 0
 
@@ -23,5 +24,6 @@ for package in *.deb; do
 	dpkg -x "$package" "$out"
 done
 [[ $wanted == docker-compose ]] || exit 0
-micromamba create --quiet --yes --prefix "$dir/compose" --channel conda-forge docker-compose=5.5.1
+micromamba create --quiet --yes --prefix "$dir/compose" --channel conda-forge docker-compose=$compose_version
+echo $compose_version >"$out/compose-version" # this build calls itself dev
 install "$dir/compose/bin/docker-compose" "$out/usr/bin/"

@@ -1,7 +1,8 @@
-// The program of the images in the part kubernetes. It is C, so that its own start adds next to nothing to either system's time.
+// The program of the images in the comparisons. It is C, so that its own start adds next to nothing to either system's time.
 //   serve pause       sleep, as the sandbox of a Kubernetes pod
 //   serve echo TEXT   print TEXT and exit
-//   serve [MS]        send the host name to UDP port 9999 of $NODE, wait MS milliseconds, and answer HTTP on port 80
+//   serve check       connect to port 80, and send "healthy" and the host name to UDP port 9999 of $NODE
+//   serve [MS]        send the host name there, print $LINES lines, wait MS milliseconds, and answer HTTP on port 80
 #include <arpa/inet.h>
 #include <signal.h>
 #include <stdio.h>
@@ -22,12 +23,21 @@ int main(int argc, char **argv) {
 		return puts(argv[2]) < 0;
 	while (argc == 2 && !strcmp(argv[1], "pause"))
 		pause();
-	if (!getenv("NODE") || inet_pton(AF_INET, getenv("NODE"), &node.sin_addr) != 1 || gethostname(text, sizeof text) ||
+	int check = argc == 2 && !strcmp(argv[1], "check");
+	if (check && connect(socket(AF_INET, SOCK_STREAM, 0), (void *)&own, sizeof own))
+		return 1;
+	char *name = stpcpy(text, check ? "healthy " : "");
+	if (!getenv("NODE") || inet_pton(AF_INET, getenv("NODE"), &node.sin_addr) != 1 || gethostname(name, 256) ||
 	    sendto(socket(AF_INET, SOCK_DGRAM, 0), text, strlen(text), 0, (void *)&node, sizeof node) < 0)
 		return 1;
+	if (check)
+		return 0;
+	for (int line = 1; getenv("LINES") && line <= atoi(getenv("LINES")); line++)
+		dprintf(1, "line %d\n", line);
 	if (argc == 2)
 		usleep(1000 * atoi(argv[1]));
 	int listener = socket(AF_INET, SOCK_STREAM, 0);
+	setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int));
 	if (bind(listener, (void *)&own, sizeof own) || listen(listener, 64))
 		return 1;
 	for (int client; (client = accept(listener, 0, 0)) >= 0; close(client))

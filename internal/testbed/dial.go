@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -98,14 +99,24 @@ func (s *state) lookup(name string) []string {
 	return []string{name}
 }
 
-// ReadFile reads a file of a running host.
-func (t *Testbed) ReadFile(host, path string) ([]byte, error) {
+// Open opens a file or directory of a running host for reading.
+func (t *Testbed) Open(host, path string) (*os.File, error) {
 	root, err := t.emulator.root(host)
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
-	return root.ReadFile(strings.TrimLeft(path, "/"))
+	return root.Open(strings.TrimLeft(path, "/"))
+}
+
+// ReadFile reads a file of a running host.
+func (t *Testbed) ReadFile(host, path string) ([]byte, error) {
+	f, err := t.Open(host, path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(f)
 }
 
 // WriteFile atomically writes a file of a running host.
