@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -26,6 +25,9 @@ import (
 	"k8s.io/kubectl/pkg/cmd/plugin"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 	"k8s.io/kubectl/pkg/util/templates"
+
+	_ "github.com/wherry-project/wherry/internal/cli/startup" // both act before main
+	_ "github.com/wherry-project/wherry/internal/cli/startup/composeschema"
 )
 
 // AdminKubeconfig is the kubeconfig that every controld writes and renews. It is used if no other kubeconfig
@@ -155,18 +157,18 @@ func run(f func(ctx context.Context, args []string) error) func(*cobra.Command, 
 	}
 }
 
-var word = regexp.MustCompile("(^|[\\s`'\"(])kubectl([ `'\")]|$)")
-
-// rebranded runs for every help text at each start, so the slow expression gets only the lines that can match.
+// rebranded replaces the word kubectl. It runs for every help text at each start, for which a regular expression is too slow.
 func rebranded(text string) string {
-	var out strings.Builder
-	for line := range strings.Lines(text) {
-		if strings.Contains(line, "kubectl") {
-			line = word.ReplaceAllString(line, "${1}wherry${2}")
-		}
-		out.WriteString(line)
+	before, after, found := strings.Cut(text, "kubectl")
+	if !found {
+		return text
 	}
-	return out.String()
+	begins := before == "" || strings.ContainsAny(before[len(before)-1:], " \t\n`'\"(")
+	ends := after == "" || strings.ContainsAny(after[:1], " `'\")")
+	if begins && ends {
+		return before + "wherry" + rebranded(after)
+	}
+	return before + "kubectl" + rebranded(after)
 }
 
 // rebrand replaces kubectl's name with wherry in examples and help texts.

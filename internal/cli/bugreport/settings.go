@@ -4,6 +4,7 @@ import (
 	"errors"
 	"regexp"
 	"strings"
+	"sync"
 
 	"sigs.k8s.io/yaml"
 )
@@ -32,7 +33,7 @@ var harmlessSetting = listed(`name, advertise-address, advertise-interface, data
 
 var (
 	settingName  = regexp.MustCompile(`^[a-z]+(-[a-z]+){0,9}$`)
-	registryName = regexp.MustCompile(`^([\w.-]{1,253}|\[[0-9a-f:]+\])(:\d+)?$`)
+	registryName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^([\w.-]{1,253}|\[[0-9a-f:]+\])(:\d+)?$`) })
 	anchor       = regexp.MustCompile(`&[\w-]`)
 	alias        = regexp.MustCompile(`\*[\w-]`)
 )
@@ -98,7 +99,7 @@ func filterRegistries(value any) any {
 	}
 	out := map[string]any{}
 	for host, registry := range registries {
-		if !registryName.MatchString(host) {
+		if !registryName().MatchString(host) {
 			host = removed
 		}
 		settings, _ := registry.(map[string]any)

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -40,10 +41,10 @@ func sshOptions() []string {
 
 var (
 	// hostPattern matches names and addresses that are neither options nor, in a ProxyCommand, commands.
-	hostPattern = regexp.MustCompile(`^[0-9A-Za-z][-.:0-9A-Z_a-z]{0,252}$`)
+	hostPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[0-9A-Za-z][-.:0-9A-Z_a-z]{0,252}$`) })
 	userPattern = regexp.MustCompile(`^[0-9A-Z_a-z][-.0-9@A-Z_a-z]{0,63}$`)
 	// valuePattern matches IDs and versions, which the script gets between single quotes.
-	valuePattern = regexp.MustCompile(`^([0-9A-Za-z][-+.:0-9A-Z_a-z~]{0,299})?$`)
+	valuePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^([0-9A-Za-z][-+.:0-9A-Z_a-z~]{0,299})?$`) })
 )
 
 // Action is what the script does on a machine.
@@ -121,7 +122,7 @@ func (s SSH) Run(ctx context.Context, o Order) (Installation, error) {
 
 // command returns the arguments of ssh, and its standard input.
 func (s SSH) command(o Order) (args []string, input string, err error) {
-	if !hostPattern.MatchString(o.Host) {
+	if !hostPattern().MatchString(o.Host) {
 		return nil, "", fmt.Errorf("%.100q is neither a host name nor an address", o.Host)
 	}
 	args = sshOptions()
@@ -132,7 +133,7 @@ func (s SSH) command(o Order) (args []string, input string, err error) {
 		args = append(args, "-l", s.User)
 	}
 	for _, value := range []string{string(o.Action), o.Member, o.Cluster, o.Version} {
-		if !valuePattern.MatchString(value) {
+		if !valuePattern().MatchString(value) {
 			return nil, "", fmt.Errorf("%.100q is neither an ID nor a version", value)
 		}
 	}
@@ -149,7 +150,7 @@ func parseInstallation(text string) (Installation, error) {
 	}
 	for line := range strings.Lines(text) {
 		key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
-		if field := fields[key]; field != nil && valuePattern.MatchString(value) {
+		if field := fields[key]; field != nil && valuePattern().MatchString(value) {
 			*field = value
 		}
 	}

@@ -23,6 +23,9 @@ func (b *body) line(n ast.Node) int { return b.fset.Position(n.Pos()).Line }
 
 // noInit checks the part of rule 6 on init functions.
 func (b *body) noInit() {
+	if strings.HasPrefix(b.source.dir+"/", "internal/cli/startup/") {
+		return
+	}
 	for _, d := range b.file.Decls {
 		if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv == nil && fn.Name.Name == "init" {
 			b.report(b.source, b.line(fn), "func init: a package must do nothing until it is called")

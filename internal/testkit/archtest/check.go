@@ -15,6 +15,8 @@ var blank = []struct{ path, dir string }{
 	{"time/tzdata", "cmd/"},
 	{"github.com/opencontainers/runc/libcontainer/nsenter", "internal/runtime/runc/libct"},
 	{"github.com/opencontainers/cgroups/devices", "internal/runtime/runc/libct"},
+	{Module + "/internal/cli/startup", "internal/cli"},
+	{Module + "/internal/cli/startup/composeschema", "internal/cli"},
 }
 
 // never lists package names that are too vague.

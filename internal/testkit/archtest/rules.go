@@ -105,7 +105,7 @@ func Wherry() Rules {
 			base/derivedmac base/drbdversion base/filetree base/seconds base/wallclock base/wake base/writable routing
 			routecompiler/gateways/protections api/jobs api/projects routecompiler/memo volumestate/replicas routecompiler/patterns
 			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names cli/compose/project`,
-			`base/fstab`,
+			`base/fstab cli/startup cli/startup/composeschema`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/dialerr base/faults base/level base/outbound base/seal base/telemetry
 			base/version pki
@@ -181,9 +181,9 @@ func Wherry() Rules {
 			"github.com/hashicorp/raft":             "raftstore raftstore/raftdisk raftstore/raftnet",
 			"github.com/opencontainers/runc":        "runtime/runc/libct",
 			"sigs.k8s.io/structured-merge-diff":     "apiserver/patch",
-			"github.com/compose-spec/compose-go":    "cli cli/compose/*",
+			"github.com/compose-spec/compose-go":    "cli cli/compose/* cli/startup/composeschema",
 			"k8s.io/dynamic-resource-allocation":    "api/expression scheduler health/problems",
-			"k8s.io/kubectl":                        "cli",
+			"k8s.io/kubectl":                        "cli cli/startup",
 			"gopkg.in/natefinch/lumberjack.v2":      "apiserver/audit",
 			Module + "/internal/raftstore/raftdisk": "raftstore",
 			Module + "/internal/raftstore/raftnet":  "raftstore",
