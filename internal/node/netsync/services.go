@@ -94,12 +94,11 @@ func (s *Syncer) LeaveServices(ctx context.Context, pod *corev1.Pod) {
 	if !has {
 		return
 	}
-	if err := s.cfg.Link.LeaveServices(ctx, pod); err == nil {
-		select {
-		case <-time.After(settle):
-		case <-ctx.Done():
-		}
-	} else if !errors.Is(ctx.Err(), context.Canceled) {
+	switch err := s.cfg.Link.LeaveServices(ctx, pod); {
+	case err == nil && projects.IsContainer(pod): // it has no rolling updates, so a pause would only lengthen the outage
+	case err == nil:
+		wake.Sleep(ctx, settle)
+	case !errors.Is(ctx.Err(), context.Canceled):
 		s.cfg.Log.Info("stopping a pod that other nodes may still use as an endpoint", "pod", pod.Namespace+"/"+pod.Name, "err", err)
 	}
 }
