@@ -33,6 +33,12 @@ type stateStore struct {
 func (p *stateStore) read(ctx context.Context, kinds ...string) (*state, error) {
 	s := &state{objects: map[key]*object{}, claims: map[string]*corev1.PersistentVolumeClaim{}}
 	core := p.kube.CoreV1()
+	// The first request goes alone. Until a connection exists, each concurrent request would open one of its own.
+	namespace, err := optional(core.Namespaces().Get(ctx, p.scope.namespace, metav1.GetOptions{}))
+	if err != nil {
+		return nil, err
+	}
+	s.namespace = namespace
 	g, reading := errgroup.WithContext(ctx)
 	if len(kinds) == 0 {
 		kinds = slices.Collect(maps.Keys(resources))
@@ -40,10 +46,6 @@ func (p *stateStore) read(ctx context.Context, kinds ...string) (*state, error) 
 	for _, kind := range kinds {
 		g.Go(func() error { return p.list(reading, s, key{kind: kind, namespace: p.scope.namespace}, "") })
 	}
-	g.Go(func() (err error) {
-		s.namespace, err = optional(core.Namespaces().Get(reading, p.scope.namespace, metav1.GetOptions{}))
-		return err
-	})
 	g.Go(func() (err error) {
 		s.stored, err = optional(core.ConfigMaps(p.scope.namespace).Get(reading, projects.RecordName, metav1.GetOptions{}))
 		return err
