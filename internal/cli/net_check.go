@@ -125,7 +125,7 @@ func checkNodes(ctx context.Context, kube kubernetes.Interface, plan netcheck.Pl
 		c.target = targetOf(&nodes.Items[i])
 		all.Go(func() {
 			name := c.target.Node
-			c.err = postToNode(ctx, kube, name, netcheck.TargetPath, nil, &c.target, roundTrip)
+			c.err = postToNode(ctx, kube, name, netcheck.TargetPath, nil, &c.target, roundTrip+plan.Timeout)
 			c.target.Node = name // a node must not answer in the name of another node
 		})
 	}
