@@ -35,7 +35,17 @@ start_libvirt() {
 	libvirtd --daemon
 }
 
-# add_box adds the box, which has no boot loader.
+# host_clock prints the kernel parameters for a fast clock in an emulated machine. See hostClock in e2e/vm.
+host_clock() {
+	[[ ${WHERRY_KVM:-} != 1 ]] || return 0
+	if grep -qw constant_tsc /proc/cpuinfo; then
+		awk '/^bogomips/ { printf "tsc=reliable tsc_early_khz=%d", $3 * 500; exit }' /proc/cpuinfo
+	else
+		echo tsc=unstable
+	fi
+}
+
+# add_box adds the box, which has no boot loader. The processor model is the fastest to emulate.
 add_box() {
 	local driver=qemu
 	[[ ${WHERRY_KVM:-} != 1 ]] || driver=kvm
@@ -46,14 +56,18 @@ add_box() {
 		Vagrant.configure("2") do |config|
 		  config.ssh.private_key_path = "$images/id"
 		  config.vm.boot_timeout = 900
+		  if "$driver" == "qemu" # emulated members need longer time limits, as in e2e/vm
+		    config.vm.provision "shell", inline: "mkdir -p /etc/wherry; echo heartbeat-timeout: 5s >/etc/wherry/controld.yaml
+		      echo election-timeout: 5s >>/etc/wherry/controld.yaml"
+		  end
 		  config.vm.provider "libvirt" do |libvirt|
 		    libvirt.driver = "$driver"
 		    libvirt.cpu_mode = "custom"
-		    libvirt.cpu_model = "Westmere"
+		    libvirt.cpu_model = "Nehalem"
 		    libvirt.graphics_type = "none"
 		    libvirt.kernel = "$images/debian13-amd64/vmlinuz"
 		    libvirt.initrd = "$images/debian13-amd64/initrd.img"
-		    libvirt.cmd_line = "net.ifnames=0 mitigations=off nokaslr tsc=unstable no_timer_check"
+		    libvirt.cmd_line = "net.ifnames=0 mitigations=off nokaslr norandmaps cryptomgr.notests no_timer_check $(host_clock)"
 		  end
 		end
 	END
