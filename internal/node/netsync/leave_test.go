@@ -33,13 +33,18 @@ func TestComposeServiceStopsWithoutAPause(t *testing.T) {
 			Endpoints:   []discoveryv1.Endpoint{{Addresses: []string{"10.244.0.2"}}},
 		})
 		pod := &corev1.Pod{ObjectMeta: meta, Status: corev1.PodStatus{PodIP: "10.244.0.2", PodIPs: []corev1.PodIP{{IP: "10.244.0.2"}}}}
-		for annotation, want := range map[string]time.Duration{"": time.Millisecond + settle, "{}": time.Millisecond} {
-			pod.Annotations = map[string]string{projects.ContainerAnnotation: annotation}
+		expectPause := func(what string, want time.Duration) {
 			began := time.Now()
 			s.LeaveServices(t.Context(), pod)
-			if got := time.Since(began); got != want {
-				t.Errorf("a pod with the annotation %q leaves after %v, want %v", annotation, got, want)
+			if got := time.Since(began) - time.Millisecond; got != want {
+				t.Errorf("%s pauses for %v, want %v", what, got, want)
 			}
 		}
+		expectPause("an ordinary pod", settle)
+		pod.Annotations = map[string]string{projects.ContainerAnnotation: "{}"}
+		expectPause("a Compose service", 0)
+		second := metav1.ObjectMeta{Namespace: "a", Name: "second", UID: "2"}
+		s.view.Put(&corev1.Pod{ObjectMeta: second, Spec: corev1.PodSpec{NodeName: "n1"}})
+		expectPause("one of two replicas", settle)
 	})
 }

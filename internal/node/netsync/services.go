@@ -90,17 +90,29 @@ const settle = time.Second
 func (s *Syncer) LeaveServices(ctx context.Context, pod *corev1.Pod) {
 	s.mu.Lock()
 	has := s.view.HasEndpoint(pod)
+	last := s.isLastOfComposeServiceLocked(pod)
 	s.mu.Unlock()
 	if !has {
 		return
 	}
 	switch err := s.cfg.Link.LeaveServices(ctx, pod); {
-	case err == nil && projects.IsContainer(pod): // it has no rolling updates, so a pause would only lengthen the outage
+	case err == nil && last: // its successor starts only after its end, so a pause would only lengthen the outage
 	case err == nil:
 		wake.Sleep(ctx, settle)
 	case !errors.Is(ctx.Err(), context.Canceled):
 		s.cfg.Log.Info("stopping a pod that other nodes may still use as an endpoint", "pod", pod.Namespace+"/"+pod.Name, "err", err)
 	}
+}
+
+// isLastOfComposeServiceLocked reports whether a pod belongs to a Compose service of which no replica stays on this node.
+func (s *Syncer) isLastOfComposeServiceLocked(pod *corev1.Pod) bool {
+	for other := range s.view.Pods() {
+		sameService := other.Namespace == pod.Namespace && other.Labels[projects.ServiceLabel] == pod.Labels[projects.ServiceLabel]
+		if sameService && other.UID != pod.UID && other.DeletionTimestamp == nil {
+			return false
+		}
+	}
+	return projects.IsContainer(pod)
 }
 
 // forgetPause is the minimum pause between two scans of the conntrack table, as a multiple of the last scan's duration.
