@@ -20,7 +20,7 @@ var (
 )
 
 const projectsAbout = "The five services have a volume each, of 1.5 GiB under Wherry. The services of the large project each have " +
-	"a published port, and a health check every 10 s."
+	"a published port, and a health check every 10 s. Docker waits that long before the first check, and Wherry does not."
 
 // docker measures Wherry beside Docker Compose.
 func (b *bench) docker(ctx context.Context) error {
@@ -52,12 +52,13 @@ func (b *bench) swarm(ctx context.Context) error {
 		f.goal = min(f.goal, 1)
 	}
 	return b.publish("swarm", c, projectsAbout+" Swarm publishes ports on the host and balances by DNS, which needs no IPVS. "+
-		"Its commands are `stack deploy`, `stack rm`, `stack ps`, `service logs`, and `exec` after a `ps` for the container's name.")
+		"Its commands are `stack deploy`, `stack rm`, `stack ps`, `service logs`, and `exec` after a `ps` for the container's name. "+
+		"The first two return early, so their figures include a `docker ps` every 0.2 s until the containers run or are gone.")
 }
 
 func (b *bench) compareProjects(ctx context.Context, peer product, commands func(*pair, context.Context)) (comparison, error) {
-	if b.against == "" && !isVisibleToHosts(b.engine) {
-		return comparison{}, errors.New("-docker needs an absolute path outside /var and /run; `make bench` sets it")
+	if usable := isVisibleToHosts(b.engine) && !strings.HasPrefix(b.engine, "/opt/"); b.against == "" && !usable {
+		return comparison{}, errors.New("-docker needs an absolute path outside /opt, /var and /run; `make bench` sets it")
 	}
 	images, err := b.newRegistry(ctx, "lib", 0)
 	if err != nil {

@@ -39,7 +39,7 @@ func (b *bench) ingress(ctx context.Context) error {
 		about: fmt.Sprintf("wrk on another host asks for %d hosts in turn, over %d HTTP/1.1 connections. Each proxy has a pod's network "+
 			"on the same node, a LoadBalancer Service, the same backend (nginx) and a buffered access log. The CPU time of ingressd "+
 			"includes the podshim that writes its log, and a round with TLS includes its handshakes. "+
-			"Medians of %d rounds of %s, in turn; ratios are the medians of each round's ratio.",
+			"Medians of %d rounds of %s, in turn; each ratio has its 95 %% confidence interval.",
 			ingressHosts, ingressClients, r.rounds, r.duration()),
 		head: []string{"response", "proxy", "requests", "CPU a request", "ingressd's rate ÷ this", "goal"},
 	}

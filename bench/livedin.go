@@ -36,18 +36,20 @@ func (p *pair) measureLivedIn(ctx context.Context) {
 		s.firstPod(ctx, "first", "serve0")
 		s.installGatewayAPI(ctx)
 		s.moveIn(ctx, p.household)
-		s.check(pause(ctx, p.rest))
 	}
+	p.systems[0].check(pause(ctx, 10*p.idle)) // until the caches of the installation have expired
 	written := gauge{
-		name:       "lived-in: written in an idle hour",
-		unit:       func(rate float64) string { return inBytes(rate * time.Hour.Seconds()) },
+		name:       "lived-in: written in an idle minute",
+		unit:       func(rate float64) string { return inBytes(rate * time.Minute.Seconds()) },
 		goal:       3,
 		read:       (*system).bytesWritten,
 		cumulative: true,
 	}
 	p.observe(ctx, p.idle, processorGauge("lived-in: idle processor time", 6), written, memoryGauge("lived-in: memory", 9))
 	p.inTurns(ctx, "get", p.many, (*system).coldGet)
-	p.onBoth(ctx, (*system).shutDown)
+	for _, s := range p.systems {
+		s.shutDown(ctx)
+	}
 	p.inTurns(ctx, "boot", p.few, func(s *system, ctx context.Context, _ int) {
 		s.check(pause(ctx, time.Second)) // the start times of containers are whole seconds
 		s.boot(ctx)
@@ -160,5 +162,5 @@ func (s *system) bytesWritten(ctx context.Context) float64 {
 // coldGet runs the system's own kubectl, which has to discover the API first.
 func (s *system) coldGet(ctx context.Context, round int) {
 	command := fmt.Sprintf("kubectl --kubeconfig %s --cache-dir /run/kubectl%d get pods", s.kubeconfig, round)
-	s.took("lived-in: get pods with a cold cache", s.timed(ctx, command, "app0"), 2)
+	s.took("lived-in: cold wherry get, kubectl get", s.timed(ctx, command, "app0"), 2)
 }

@@ -20,6 +20,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/paired"
 )
 
 // bench is one run.
@@ -117,6 +119,7 @@ func run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	partial := b.scene != "" || b.steps.String() != "" || b.against != "" || b.quick || b.rounds < paired.MinRounds
 	switch {
 	case flag.NArg() > 0:
 		return fmt.Errorf("%q is not a flag; see -help", flag.Arg(0))
@@ -124,8 +127,8 @@ func run(ctx context.Context) (err error) {
 		return errors.New("-rounds must be 1 or more, -cell 100ms or more")
 	case b.against != "" && !isVisibleToHosts(b.against):
 		return errors.New("-against needs an absolute path outside /var and /run")
-	case write != "" && (len(chosen) > 1 || b.scene+b.steps.String()+b.against != ""):
-		return errors.New("-write needs a single part in -only, without -scene, -steps and -against")
+	case write != "" && (len(chosen) > 1 || partial):
+		return errors.New("-write needs a single part in -only and 6 rounds or more, without -scene, -steps, -against and -quick")
 	case os.Geteuid() != 0:
 		return errors.New("the benchmarks create pods, namespaces and cgroups: run them as root")
 	case b.bin == "":

@@ -117,6 +117,8 @@ func (s *system) exec(ctx context.Context, argv ...string) string {
 
 // shell runs a script of bash after the product's prelude. $NODE is the host's address, and $IMAGES the images' repository.
 func (s *system) shell(ctx context.Context, script string) string {
+	ctx, cancel := context.WithTimeout(ctx, stepLimit)
+	defer cancel()
 	return s.exec(ctx, "bash", "-ec", fmt.Sprintf("export NODE=%s IMAGES=%s\n%s\n%s", s.address, s.images, s.prelude, script))
 }
 

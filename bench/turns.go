@@ -24,19 +24,12 @@ type action func(s *system, ctx context.Context, round int)
 type step struct {
 	name   string // for -steps
 	rounds int
-	// measure records the figures. prepare and undo, which may be nil, run before and after it, and count for nothing.
+	// measure records the figures. prepare and undo, which may be nil, run before and after it, and are no part of the step's cost.
 	prepare, measure, undo action
 }
 
-// warmUps is the number of rounds before those that count. The last one counts the system calls, which slows them down.
+// warmUps is the number of rounds before those that count. The last warm-up counts the system calls, which slows them down.
 const warmUps = 2
-
-// onBoth calls f for each system.
-func (p *pair) onBoth(ctx context.Context, f func(*system, context.Context)) {
-	for _, s := range p.systems {
-		f(s, ctx)
-	}
-}
 
 // inTurns runs rounds of an action, if its name is selected.
 func (p *pair) inTurns(ctx context.Context, name string, rounds int, a action) {

@@ -6,7 +6,7 @@ set -euo pipefail
 out=$(realpath -m "${1:?usage: scripts/docker.sh DIRECTORY}")
 compose_version=5.5.1
 wanted=${2:-docker-compose}
-[[ ! -e $out/usr/bin/$wanted && ! -e $out/usr/sbin/$wanted ]] || exit 0
+[[ ! -e $out/compose-version && ! -e $out/usr/sbin/$wanted ]] || exit 0
 
 if [[ $wanted == docker-compose ]] && ! command -v micromamba >/dev/null; then
 	echo "install micromamba first: it downloads docker-compose, of which Debian 12 has only version 1" >&2
@@ -25,5 +25,5 @@ for package in *.deb; do
 done
 [[ $wanted == docker-compose ]] || exit 0
 micromamba create --quiet --yes --prefix "$dir/compose" --channel conda-forge docker-compose=$compose_version
-echo $compose_version >"$out/compose-version" # this build calls itself dev
 install "$dir/compose/bin/docker-compose" "$out/usr/bin/"
+echo $compose_version >"$out/compose-version" # this build calls itself dev

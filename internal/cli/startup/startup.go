@@ -13,9 +13,8 @@ import (
 func init() {
 	postponeCollection()
 	// kubectl would compress, unpack and parse a catalog of messages, even for English. Wherry's own texts have no translations.
-	if err := i18n.SetLoadTranslationsFunc(func() error { return nil }); err != nil {
-		panic(err) // the linker has placed kubectl's commands first, which every test of the command line would show
-	}
+	// The call fails, at no cost but time, if this module's path sorts after k8s.io.
+	_ = i18n.SetLoadTranslationsFunc(func() error { return nil })
 }
 
 // postponedPercent is the value of GOGC that lets the heap grow to 36 MB, instead of 4 MB, before the first garbage collection.

@@ -39,6 +39,7 @@ func sshOptions() []string {
 	return args
 }
 
+// Long repetitions are slow to compile, which no other command should wait for.
 var (
 	// hostPattern matches names and addresses that are neither options nor, in a ProxyCommand, commands.
 	hostPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[0-9A-Za-z][-.:0-9A-Z_a-z]{0,252}$`) })
