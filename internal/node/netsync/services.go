@@ -90,7 +90,7 @@ const settle = time.Second
 func (s *Syncer) LeaveServices(ctx context.Context, pod *corev1.Pod) {
 	s.mu.Lock()
 	has := s.view.HasEndpoint(pod)
-	last := s.isLastOfComposeServiceLocked(pod)
+	last := isLastOfComposeService(s.view, pod)
 	s.mu.Unlock()
 	if !has {
 		return
@@ -104,9 +104,9 @@ func (s *Syncer) LeaveServices(ctx context.Context, pod *corev1.Pod) {
 	}
 }
 
-// isLastOfComposeServiceLocked reports whether a pod belongs to a Compose service of which no replica stays on this node.
-func (s *Syncer) isLastOfComposeServiceLocked(pod *corev1.Pod) bool {
-	for other := range s.view.Pods() {
+// isLastOfComposeService reports whether a pod belongs to a Compose service of which no replica stays on this node.
+func isLastOfComposeService(view *netview.View, pod *corev1.Pod) bool {
+	for other := range view.Pods() {
 		sameService := other.Namespace == pod.Namespace && other.Labels[projects.ServiceLabel] == pod.Labels[projects.ServiceLabel]
 		if sameService && other.UID != pod.UID && other.DeletionTimestamp == nil {
 			return false
