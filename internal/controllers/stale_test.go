@@ -85,8 +85,8 @@ func TestNoEndpointOutlastsItsPod(t *testing.T) {
 			edit(c, func(s *corev1.Service) {
 				s.ManagedFields = []metav1.ManagedFieldsEntry{{}}
 				s.Labels = map[string]string{}
-				for i := range smallWrites / 170 {
-					s.Labels[fmt.Sprintf("%060d", i)] = ""
+				for i := range smallWrites / 340 {
+					s.Labels[fmt.Sprintf("%062d/%062d", i, i)] = ""
 				}
 			})
 		}, 0},
