@@ -229,7 +229,7 @@ func front(c *cluster, r *route, proxies []*proxy) (services []*object, pods []m
 func expectedPods(c *cluster, r *route) (pods []metav1.ObjectMeta) {
 	g := r.gateway
 	set := labels.Set{gatewayName: g.Name, envoyGatewayName: g.Name, envoyGatewayNamespace: g.Namespace, "app.kubernetes.io/name": "envoy"}
-	set = labels.Merge(set, protections.PodLabels(g, g.Content))
+	set = labels.Merge(protections.PodLabels(g, g.Content), set) // the controller's labels win
 	namespaces := []string{g.Namespace}
 	if mentions(r.controller, "envoy") { // by default, Envoy Gateway creates the pods in its own namespace
 		set["app.kubernetes.io/component"] = "proxy"
