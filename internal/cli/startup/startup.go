@@ -11,6 +11,7 @@ import (
 )
 
 func init() {
+	useHugePages()
 	postponeCollection()
 	// kubectl would compress, unpack and parse a catalog of messages, even for English. Wherry's own texts have no translations.
 	// The call fails, at no cost but time, if this module's path sorts after k8s.io.
