@@ -17,7 +17,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
-	"k8s.io/cli-runtime/pkg/genericclioptions"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	componentcli "k8s.io/component-base/cli"
 	"k8s.io/component-base/logs"
@@ -26,8 +25,7 @@ import (
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 	"k8s.io/kubectl/pkg/util/templates"
 
-	_ "github.com/wherry-project/wherry/internal/cli/startup" // both act before main
-	_ "github.com/wherry-project/wherry/internal/cli/startup/composeschema"
+	_ "github.com/wherry-project/wherry/internal/cli/startup" // acts before main
 )
 
 // AdminKubeconfig is the kubeconfig that every controld writes and renews. It is used if no other kubeconfig
@@ -54,7 +52,11 @@ func Main(version string, args []string) {
 	}
 	streams := genericiooptions.IOStreams{In: os.Stdin, Out: os.Stdout, ErrOut: os.Stderr}
 	cmdutil.BehaviorOnFatal(fatal)
-	cmdutil.CheckErr(componentcli.RunNoErrOutput(New(version, streams, args)))
+	ran, err := runAlone(version, streams, args)
+	if !ran {
+		err = componentcli.RunNoErrOutput(New(version, streams, args))
+	}
+	cmdutil.CheckErr(err)
 	os.Exit(0)
 }
 
@@ -104,8 +106,7 @@ func New(version string, streams genericiooptions.IOStreams, args []string) *cob
 
 // rootCommand returns all commands. kubectl's commands write to streams.
 func rootCommand(c *console, version string, streams genericiooptions.IOStreams, args []string) *cobra.Command {
-	flags := genericclioptions.NewConfigFlags(true).WithDeprecatedPasswordFlag().
-		WithDiscoveryBurst(300).WithDiscoveryQPS(50).WithWarningPrinter(streams)
+	flags := configFlags(streams)
 	options := cmd.KubectlOptions{Arguments: args, ConfigFlags: flags, IOStreams: streams}
 	// Plugins must not replace Wherry's own commands. A plugin's name comes first, but an own command may
 	// follow a flag.
@@ -119,15 +120,9 @@ func rootCommand(c *console, version string, streams genericiooptions.IOStreams,
 	root.Short = "wherry controls a Wherry cluster"
 	root.Long = "wherry controls a Wherry cluster: all of kubectl's commands, and the cluster's own."
 	s := newSession(c, flags)
-	groups := templates.CommandGroups{{Message: "Wherry's Own Commands:", Commands: []*cobra.Command{
-		composeCommand(s), statusCommand(s), whyCommand(s), uiCommand(s), alertsCommand(s), reportCommand(s, version),
-		clusterCommand(s), userCommand(s), doctorCommand(s), backupCommand(s), historyCommand(s), restoreCommand(s), volumeCommand(s),
-		ingressCommand(s), netCommand(s), imageCommand(s), testbedCommand(c),
-	}}}
-	for _, own := range groups[0].Commands {
-		c.showProgress(own)
-		showInherited(own)
-		rejectUnknown(own)
+	groups := templates.CommandGroups{{Message: "Wherry's Own Commands:"}}
+	for _, own := range ownCommands(version) {
+		groups[0].Commands = append(groups[0].Commands, own.build(s))
 	}
 	groups.Add(root)
 	addEndedLogs(root, s)
@@ -135,12 +130,6 @@ func rootCommand(c *console, version string, streams genericiooptions.IOStreams,
 	addVersion(root, version, streams)
 	showFirst(root, groups)
 	return root
-}
-
-// isOwn reports whether name is one of Wherry's own commands.
-func isOwn(name string) bool {
-	const names = "compose status why ui alerts report cluster user doctor backup history restore volume ingress net image testbed"
-	return slices.Contains(strings.Fields(names), name)
 }
 
 // run returns a cobra RunE function whose ctx is cancelled by an interrupt. main does not do this

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
 	"k8s.io/client-go/rest"
 	utilexec "k8s.io/client-go/util/exec"
 
@@ -71,6 +74,7 @@ func (c *composeCommands) load(ctx context.Context, services []string) (*project
 	o.Services = services
 	o.Environ = os.Environ()
 	o.Stdin = c.In
+	o.CacheDir, _ = cacheDir() // without a home directory, there is no cache
 	file, err := project.Load(ctx, o)
 	if err != nil {
 		return nil, err
@@ -85,11 +89,14 @@ func (c *composeCommands) withFile(
 	services func(args []string) []string, f func(context.Context, *deploy.Project, *project.Project, []string) error,
 ) func(*cobra.Command, []string) error {
 	return run(func(ctx context.Context, args []string) error {
-		file, err := c.load(ctx, services(args))
-		if err != nil {
-			return err
+		var file *project.Project
+		load := func() (name string, err error) {
+			if file, err = c.load(ctx, services(args)); err != nil {
+				return "", err
+			}
+			return file.Name, nil
 		}
-		return c.open(file.Name, func(p *deploy.Project) error { return f(ctx, p, file, args) })
+		return c.open(ctx, load, func(p *deploy.Project) error { return f(ctx, p, file, args) })
 	})
 }
 
@@ -98,23 +105,31 @@ func (c *composeCommands) withName(
 	services func(args []string) []string, f func(context.Context, *deploy.Project, *project.Project, []string) error,
 ) func(*cobra.Command, []string) error {
 	return run(func(ctx context.Context, args []string) error {
-		name := c.files.Name
 		var file *project.Project
-		if name == "" || len(c.files.Files) > 0 {
-			var err error
-			file, err = c.load(ctx, services(args))
-			name = os.Getenv("COMPOSE_PROJECT_NAME")
-			if err == nil {
-				name = file.Name
-			} else if name == "" || !errors.Is(err, project.ErrNoFile) {
-				return err
-			}
+		load := func() (name string, err error) {
+			name, file, err = c.findName(ctx, services(args))
+			return name, err
 		}
-		if name != loader.NormalizeProjectName(name) {
-			return loader.InvalidProjectNameErr(name)
-		}
-		return c.open(name, func(p *deploy.Project) error { return f(ctx, p, file, args) })
+		return c.open(ctx, load, func(p *deploy.Project) error { return f(ctx, p, file, args) })
 	})
+}
+
+// findName returns the project's name, and its files if it had to read them.
+func (c *composeCommands) findName(ctx context.Context, services []string) (name string, file *project.Project, err error) {
+	name = c.files.Name
+	if name == "" || len(c.files.Files) > 0 {
+		file, err = c.load(ctx, services)
+		name = os.Getenv("COMPOSE_PROJECT_NAME")
+		if err == nil {
+			name = file.Name
+		} else if name == "" || !errors.Is(err, project.ErrNoFile) {
+			return "", nil, err
+		}
+	}
+	if name == "" || name != loader.NormalizeProjectName(name) {
+		return "", nil, loader.InvalidProjectNameErr(name)
+	}
+	return name, file, nil
 }
 
 func noArguments([]string) []string        { return nil }
@@ -124,35 +139,58 @@ func firstArgument(args []string) []string { return args[:1] }
 // portWait covers the time for which a node keeps a port for a program that has ended, such as Docker's proxy.
 const portWait = 20 * time.Second
 
-// open calls do with the project of a name in the cluster.
-func (c *composeCommands) open(name string, do func(*deploy.Project) error) error {
+// open calls do with a project in the cluster. load returns the project's name, and runs while open connects. Its error
+// takes precedence.
+func (c *composeCommands) open(ctx context.Context, load func() (name string, err error), do func(*deploy.Project) error) error {
+	var name string
+	loading, dialing := errgroup.WithContext(ctx)
+	loading.Go(func() (err error) {
+		name, err = load()
+		return err
+	})
+	conn, err := c.connect(c.address)
+	if err != nil {
+		return cmp.Or(loading.Wait(), err)
+	}
+	defer conn.Close()
+	conn.Connect()
+	config, err := c.projectConfig(dialing, conn)
+	if err := cmp.Or(loading.Wait(), err); err != nil {
+		return err
+	}
+	config.Name = name
+	config.Named = *c.flags.Namespace != ""
+	config.Namespace = cmp.Or(*c.flags.Namespace, translate.Namespace(name))
+	return do(deploy.New(*config))
+}
+
+// projectConfig returns the configuration of a project, without its names.
+func (c *composeCommands) projectConfig(ctx context.Context, conn *grpc.ClientConn) (*deploy.Config, error) {
 	kube, err := c.kubeClient()
 	if err != nil {
-		return err
+		return nil, err
+	}
+	// This first request goes alone. Until a connection exists, each concurrent request would open one of its own.
+	domain, err := c.clusterDomain(ctx)
+	if err != nil {
+		return nil, err
 	}
 	objects, err := dynamicClient(c.flags)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	host, err := c.thisHost()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	conn, err := c.connect(c.address)
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
 	images := wherryv1.NewImagesClient(conn)
-	config := deploy.Config{
-		Name:          name,
-		Namespace:     translate.Namespace(name),
+	return &deploy.Config{
 		Kube:          kube,
 		Dynamic:       objects,
 		Images:        images,
 		Pods:          wherryv1.NewPodsClient(conn),
 		History:       wherryv1.NewHistoryClient(conn),
-		ClusterDomain: c.clusterDomain,
+		ClusterDomain: domain,
 		ImportImage: func(ctx context.Context, nodes []string, archive io.Reader) error {
 			return (&imageCommands{session: c.session, nodes: nodes}).importFrom(ctx, images, archive, "the image")
 		},
@@ -172,12 +210,7 @@ func (c *composeCommands) open(name string, do func(*deploy.Project) error) erro
 		ConsentKey: sync.OnceValues(consentKey),
 		PortWait:   portWait,
 		SteadyTime: 10 * time.Second,
-	}
-	if named := *c.flags.Namespace; named != "" {
-		config.Namespace = named
-		config.Named = true
-	}
-	return do(deploy.New(config))
+	}, nil
 }
 
 // clusterDomain reads the cluster's DNS domain from the server's certificate. It returns "" if that lacks the domain.

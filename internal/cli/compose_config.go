@@ -140,7 +140,8 @@ func (c *composeCommands) translateFile(
 	ctx context.Context, file *project.Project, o deploy.UpOptions,
 ) (result *translate.Result, err error) {
 	if o.Node != "" {
-		err = c.open(file.Name, func(p *deploy.Project) error {
+		name := func() (string, error) { return file.Name, nil }
+		err = c.open(ctx, name, func(p *deploy.Project) error {
 			result, err = p.Convert(ctx, file, o)
 			return err
 		})

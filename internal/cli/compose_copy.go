@@ -145,7 +145,7 @@ func (c *composeCommands) serveCopy(ctx context.Context, container deploy.Runnin
 	if container.RootOwnsFiles && container.UID != 0 {
 		p.start.User = "0:0"
 	}
-	code, err := c.runProcess(ctx, p)
+	code, err := runProcess(ctx, container.Pods, p)
 	if err == nil && code != 0 {
 		return fmt.Errorf("the copy has failed in the container, with the exit code %d", code)
 	}

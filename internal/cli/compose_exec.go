@@ -91,7 +91,7 @@ func (c *composeCommands) exec() *cobra.Command {
 		if !*detach {
 			streams = c.streamOptions(f)
 		}
-		code, err := c.runWithStreams(ctx, start, streams)
+		code, err := runWithStreams(ctx, p.Pods, start, streams)
 		if errors.Is(err, apierr.ErrInternal) && apierr.HasField(err) { // the node blames the command
 			fmt.Fprintln(c.ErrOut, apierr.StatusOf(err).Details.Causes[0].Message)
 			return exitWith(exitNoCommand)
@@ -201,7 +201,7 @@ func (p *processFlags) applyTo(s types.ServiceConfig, command []string) types.Se
 func (c *composeCommands) followOneOff(ctx context.Context, p *deploy.Project, pod *corev1.Pod, streams exec.StreamOptions) error {
 	signal.Ignore(syscall.SIGPIPE) // `run --rm … | head` must still remove its container
 	start := &wherryv1.ExecStart{Namespace: pod.Namespace, Pod: pod.Name, Container: pod.Spec.Containers[0].Name}
-	code, err := c.runWithStreams(ctx, start, streams)
+	code, err := runWithStreams(ctx, p.Pods, start, streams)
 	if err == nil {
 		code, err = p.ExitCode(ctx, pod)
 	}

@@ -27,28 +27,23 @@ type process struct {
 }
 
 // runWithStreams connects a process to the user's terminal or streams, and returns its exit code.
-func (c *composeCommands) runWithStreams(ctx context.Context, start *wherryv1.ExecStart, o exec.StreamOptions) (code int, err error) {
+func runWithStreams(ctx context.Context, pods wherryv1.PodsClient, start *wherryv1.ExecStart, o exec.StreamOptions) (code int, err error) {
 	tty := o.SetupTTY()
 	p := process{start: start, in: o.In, out: o.Out, errOut: o.ErrOut}
 	if !tty.Raw {
-		return c.runProcess(ctx, p)
+		return runProcess(ctx, pods, p)
 	}
 	p.sizes = tty.MonitorSize(tty.GetSize())
 	err = tty.Safe(func() error {
-		code, err = c.runProcess(ctx, p)
+		code, err = runProcess(ctx, pods, p)
 		return err
 	})
 	return code, err
 }
 
 // runProcess returns the exit code when all output is written.
-func (c *composeCommands) runProcess(ctx context.Context, p process) (int, error) {
-	conn, err := c.connect(c.address)
-	if err != nil {
-		return 0, err
-	}
-	defer conn.Close()
-	code, err := p.run(ctx, wherryv1.NewPodsClient(conn))
+func runProcess(ctx context.Context, pods wherryv1.PodsClient, p process) (int, error) {
+	code, err := p.run(ctx, pods)
 	if ctx.Err() != nil {
 		return 0, exitWith(exitInterrupted)
 	}

@@ -196,9 +196,6 @@ func (c *composeCommands) up() *cobra.Command {
 			return fmt.Errorf("--exit-code-from: no such service: %s", a.exitCodeFrom)
 		}
 		started, err := p.Up(ctx, file, o)
-		if err == nil && len(started) > 0 {
-			p.PrintOutcome(ctx, started)
-		}
 		detached := a.detach || o.Wait || o.NoStart
 		if err != nil || detached || len(started) == 0 {
 			return err

@@ -104,8 +104,8 @@ func Wherry() Rules {
 			base/filecopy base/filter base/guard base/imagetag base/messages base/mounts base/prototime base/quantities base/safeyaml
 			base/derivedmac base/drbdversion base/filetree base/seconds base/wallclock base/wake base/writable routing
 			routecompiler/gateways/protections api/jobs api/projects routecompiler/memo volumestate/replicas routecompiler/patterns
-			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names cli/compose/project`,
-			`base/fstab cli/startup cli/startup/composeschema`,
+			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names`,
+			`base/fstab cli/startup cli/compose/project`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/dialerr base/faults base/level base/outbound base/seal base/telemetry
 			base/version pki
@@ -181,7 +181,7 @@ func Wherry() Rules {
 			"github.com/hashicorp/raft":             "raftstore raftstore/raftdisk raftstore/raftnet",
 			"github.com/opencontainers/runc":        "runtime/runc/libct",
 			"sigs.k8s.io/structured-merge-diff":     "apiserver/patch",
-			"github.com/compose-spec/compose-go":    "cli cli/compose/* cli/startup/composeschema",
+			"github.com/compose-spec/compose-go":    "cli cli/compose/*",
 			"k8s.io/dynamic-resource-allocation":    "api/expression scheduler health/problems",
 			"k8s.io/kubectl":                        "cli cli/startup",
 			"gopkg.in/natefinch/lumberjack.v2":      "apiserver/audit",

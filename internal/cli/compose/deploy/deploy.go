@@ -33,8 +33,8 @@ type Config struct {
 	Images  wherryv1.ImagesClient
 	Pods    wherryv1.PodsClient
 	History wherryv1.HistoryClient
-	// ClusterDomain returns the DNS domain of Services.
-	ClusterDomain func(ctx context.Context) (string, error)
+	// ClusterDomain is the DNS domain of Services.
+	ClusterDomain string
 	// ImportImage loads an archive of images onto nodes.
 	ImportImage func(ctx context.Context, nodes []string, archive io.Reader) error
 	// ImportFiles fills a claim on a node from a local directory or file. A new claim appears only with all its data. The
@@ -81,7 +81,7 @@ type Project struct {
 func New(c Config) *Project {
 	p := &Project{Config: c, scope: scope{name: c.Name, namespace: c.Namespace, command: c.Command()}}
 	p.out = &printer{scope: p.scope, ask: c.Ask, stdout: c.Out, stderr: c.ErrOut}
-	p.store = &stateStore{scope: p.scope, named: c.Named, kube: c.Kube, dynamic: c.Dynamic}
+	p.store = &stateStore{scope: p.scope, named: c.Named, kube: c.Kube}
 	p.nodes = &nodeChooser{namespace: c.Namespace, kube: c.Kube, host: c.Host}
 	p.watcher = &podWatcher{scope: p.scope, kube: c.Kube, progress: c.Progress}
 	p.runner = &runner{scope: p.scope, dynamic: c.Dynamic, watcher: p.watcher, out: p.out}

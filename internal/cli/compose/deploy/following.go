@@ -67,12 +67,17 @@ func hashedWithUpdates(typed translate.Object, template *corev1.PodTemplateSpec,
 		return ofFile, err
 	}
 	pins := projects.PinsOf(template.Annotations)
+	updated := false
 	for _, list := range [][]corev1.Container{template.Spec.InitContainers, template.Spec.Containers} {
 		for i, c := range list {
 			if image, formerID := live.followed(c.Image); image != "" && formerID == pins[c.Image].ID {
 				list[i].Image = image
+				updated = true
 			}
 		}
+	}
+	if !updated {
+		return ofFile, nil
 	}
 	o, err := hashed(typed)
 	if err != nil {

@@ -57,7 +57,7 @@ func newFixture(t *testing.T) *fixture {
 		ConsentKey: func() ([]byte, error) { return []byte("key"), nil },
 		Name:       "shop", Namespace: "shop",
 		Kube: kubernetes.NewForConfigOrDie(config), Dynamic: dynamic.NewForConfigOrDie(config), Images: nodeImages{w: w},
-		ClusterDomain: func(context.Context) (string, error) { return "cluster.test", nil },
+		ClusterDomain: "cluster.test",
 		History:       fakeHistory{w: w},
 		ImportFiles:   w.importFiles,
 		SavedData:     func(context.Context, string) ([]string, error) { return nil, nil },

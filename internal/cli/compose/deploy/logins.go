@@ -11,7 +11,6 @@ import (
 	"github.com/distribution/reference"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api/projects"
@@ -42,7 +41,7 @@ func (p *Project) loginsOf(s *state) *logins {
 	}
 	var secret corev1.Secret
 	var config docker.Logins
-	err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &secret)
+	err := convert(o.Object, &secret)
 	if err == nil && json.Unmarshal(secret.Data[corev1.DockerConfigJsonKey], &config) == nil && config.Auths != nil {
 		l.used = config.Auths // a damaged Secret is written anew
 	}

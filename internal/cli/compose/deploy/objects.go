@@ -14,7 +14,6 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/projects"
@@ -211,8 +210,8 @@ func hashed(typed translate.Object) (*object, error) {
 		}
 		typed = stored
 	}
-	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(typed)
-	if err != nil {
+	var fields map[string]any
+	if err := convert(typed, &fields); err != nil {
 		return nil, err
 	}
 	delete(fields, "status")

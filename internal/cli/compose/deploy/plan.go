@@ -114,14 +114,8 @@ func (p *Project) newPlan(ctx context.Context, file *project.Project, o UpOption
 	pl := connectParts(r, site)
 	pl.services.translate(pl.images.present, nil, false) // only finds the mounts
 	pl.backups.decide()
-	usesMiddlewares := translate.UsesMiddlewares(file)
-	if usesMiddlewares {
-		if pl.services.offers, err = readOffers(ctx, p.Kube, p.Namespace, p.out); err != nil {
-			return nil, err
-		}
-	}
-	if usesMiddlewares || pl.services.full.SharesNetworks { // the offer has full names
-		pl.services.domain, err = p.ClusterDomain(ctx)
+	if translate.UsesMiddlewares(file) {
+		pl.services.offers, err = readOffers(ctx, p.Kube, p.Namespace, p.out)
 	}
 	return pl, err
 }

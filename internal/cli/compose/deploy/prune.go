@@ -7,7 +7,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/wherry-project/wherry/internal/api/projects"
 )
@@ -94,7 +93,7 @@ func readsSecret(spec *corev1.PodSpec, name string) bool {
 // selects reports whether a NetworkPolicy applies to pods with some labels. An unreadable policy is taken to apply.
 func selects(o *object, podLabels map[string]string) bool {
 	var policy networkingv1.NetworkPolicy
-	if runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &policy) != nil {
+	if convert(o.Object, &policy) != nil {
 		return true
 	}
 	selector, err := metav1.LabelSelectorAsSelector(&policy.Spec.PodSelector)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
@@ -31,28 +32,37 @@ type Container struct {
 	// URLs says where a browser reaches the container.
 	URLs []string `json:",omitempty"`
 
+	pod *corev1.Pod
 	// stopped is the workload of a service that has no pod left.
 	stopped *workload
 }
 
 // Containers lists the containers of the named services, or of all services, by name.
 func (p *Project) Containers(ctx context.Context, services []string) ([]Container, error) {
+	var g errgroup.Group
+	entrances := p.store.readEntrances(ctx, &g)
 	s, err := p.store.readWorkloads(ctx)
-	if err != nil {
+	if err := cmp.Or(err, g.Wait()); err != nil {
 		return nil, err
 	}
-	entrances, err := p.store.readEntrances(ctx)
-	if err != nil {
-		return nil, err
+	rows := filter.Slice(p.describeAll(s.workloads, s.pods, entrances), func(c Container) bool {
+		return len(services) == 0 || slices.Contains(services, c.Service)
+	})
+	for i, row := range rows {
+		rows[i].Status += p.watcher.lostNote(ctx, row.pod)
 	}
+	return rows, nil
+}
+
+// describeAll returns the containers of workloads and of `run`, by name.
+func (p *Project) describeAll(workloads []*workload, pods []*corev1.Pod, entrances *entrances) []Container {
 	balanced := p.loadBalancers(entrances.services)
 	var rows []Container
-	for _, w := range s.workloads {
+	for _, w := range workloads {
 		for i, service := range w.Services {
-			all := instances(w, service, s.pods)
+			all := instances(w, service, pods)
 			for _, c := range all {
 				row := p.describe(c, time.Now())
-				row.Status += p.watcher.lostNote(ctx, c.pod)
 				if ports := balanced[w.GetName()]; len(ports) > 0 && i == 0 && row.State == "running" {
 					row.Ports = strings.TrimSuffix(strings.Join(ports, ", ")+", "+row.Ports, ", ")
 				}
@@ -66,11 +76,11 @@ func (p *Project) Containers(ctx context.Context, services []string) ([]Containe
 			}
 		}
 	}
-	for _, pod := range filter.Slice(s.pods, p.scope.isOneOff) {
+	for _, pod := range filter.Slice(pods, p.scope.isOneOff) {
 		rows = append(rows, p.describe(p.scope.oneOffInstance(pod), time.Now()))
 	}
 	slices.SortFunc(rows, func(a, b Container) int { return cmp.Compare(a.Name, b.Name) })
-	return filter.Slice(rows, func(c Container) bool { return len(services) == 0 || slices.Contains(services, c.Service) }), nil
+	return rows
 }
 
 func (p *Project) describeWithoutPod(w *workload, s service) Container {
@@ -95,6 +105,7 @@ func (p *Project) describe(c instance, now time.Time) Container {
 		Project:    p.Name,
 		Service:    c.Name,
 		RunningFor: since(c.pod.CreationTimestamp) + " ago",
+		pod:        c.pod,
 	}
 	run := c.status.State.Running
 	exit := c.exit()

@@ -42,7 +42,7 @@ func (r *runner) stop(ctx context.Context, w *workload, grace *int64) error {
 		}
 		w.stopped = true
 	}
-	return r.watcher.awaitGone(ctx, grace, func(pod *corev1.Pod) bool { return w.controls(pod) && !podstate.Done(pod) })
+	return r.watcher.of(w).awaitGone(ctx, grace, func(pod *corev1.Pod) bool { return w.controls(pod) && !podstate.Done(pod) })
 }
 
 // resume starts a workload again, when its former pods have stopped.
@@ -96,7 +96,7 @@ func (r *runner) remove(ctx context.Context, w *workload, grace *int64) error {
 	if err := r.delete(ctx, w.object); err != nil {
 		return err
 	}
-	return r.watcher.awaitGone(ctx, grace, w.controls)
+	return r.watcher.of(w).awaitGone(ctx, grace, w.controls)
 }
 
 // prune deletes the Services, Ingresses, policies and Secrets that Up has written, and that are neither wanted nor needed.

@@ -15,6 +15,8 @@ import (
 // RunningContainer is a container in which commands can run.
 type RunningContainer struct {
 	namespace, pod, name string
+	// Pods takes the requests that Exec returns.
+	Pods wherryv1.PodsClient
 	// UID and GID are those of the container's program.
 	UID, GID int
 	// RootOwnsFiles means that a command may run as root, and can then read, write and give away every file.
@@ -38,7 +40,7 @@ func (p *Project) Running(ctx context.Context, name string, index int) ([]Runnin
 		for _, c := range instances(w, service, s.pods) {
 			selected := index == 0 || c.index == index
 			if selected && c.status.State.Running != nil {
-				all = append(all, runningContainer(c))
+				all = append(all, p.runningContainer(c))
 			}
 			if selected && c.exit() != nil && !c.isOver() && !w.stopped {
 				restarts = true
@@ -62,8 +64,8 @@ func (p *Project) ErrExited(service string) error {
 		service, p.scope.command, translate.ShellLine(service))
 }
 
-func runningContainer(c instance) RunningContainer {
-	out := RunningContainer{namespace: c.pod.Namespace, pod: c.pod.Name, name: c.Container}
+func (p *Project) runningContainer(c instance) RunningContainer {
+	out := RunningContainer{namespace: c.pod.Namespace, pod: c.pod.Name, name: c.Container, Pods: p.Pods}
 	if user := c.status.User; user != nil && user.Linux != nil {
 		out.UID = int(user.Linux.UID)
 		out.GID = int(user.Linux.GID)

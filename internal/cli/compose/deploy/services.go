@@ -14,7 +14,6 @@ type servicePlan struct {
 	*request
 	site *sitePlan
 
-	domain string
 	offers []traefik.Offer
 	// result has the selected services, and full all services.
 	result, full *translate.Result
@@ -29,7 +28,7 @@ func (p *servicePlan) translate(images map[string]translate.Image, backedUp []st
 	opts.AddressPool = p.site.addressPool
 	opts.Architecture = p.site.node.Status.NodeInfo.Architecture
 	opts.Local = p.site.local
-	opts.ClusterDomain = p.domain
+	opts.ClusterDomain = p.ClusterDomain
 	opts.Offers = p.offers
 	opts.Images = images
 	opts.Draft = draft

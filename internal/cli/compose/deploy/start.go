@@ -185,7 +185,7 @@ func (s *starter) await(ctx context.Context, w *workload, of service, condition 
 			return nil
 		}
 	}
-	err := s.watcher.watch(ctx, check)
+	err := s.watcher.of(w).watch(ctx, check)
 	if err != nil && culprit != nil {
 		return fmt.Errorf("%w%s%s", err, s.logs.checkOutput(ctx, *culprit), s.logs.tail(ctx, *culprit))
 	}

@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"sync"
 
@@ -13,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	kubejson "k8s.io/apimachinery/pkg/util/json"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 
@@ -40,6 +42,16 @@ var resources = map[string]schema.GroupVersionResource{
 }
 
 type object = unstructured.Unstructured
+
+// convert copies an object between its typed and its unstructured form. Kubernetes' converter is faster for thousands of objects,
+// but takes ten times as long for the first.
+func convert(from, to any) error {
+	text, err := json.Marshal(from)
+	if err != nil {
+		return err
+	}
+	return kubejson.Unmarshal(text, to)
+}
 
 type key struct{ kind, namespace, name string }
 

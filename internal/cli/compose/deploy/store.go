@@ -14,7 +14,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/dynamic"
+	"k8s.io/apimachinery/pkg/runtime"
+	kubejson "k8s.io/apimachinery/pkg/util/json"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/wherry-project/wherry/internal/api/projects"
@@ -23,28 +24,25 @@ import (
 
 // stateStore reads a project's state from the cluster, and writes its record.
 type stateStore struct {
-	scope   scope
-	named   bool // see Config.Named
-	kube    kubernetes.Interface
-	dynamic dynamic.Interface
+	scope scope
+	named bool // see Config.Named
+	kube  kubernetes.Interface
 }
 
 // read reads the state, and checks that the namespace is the project's. Without kinds, it reads all kinds.
 func (p *stateStore) read(ctx context.Context, kinds ...string) (*state, error) {
 	s := &state{objects: map[key]*object{}, claims: map[string]*corev1.PersistentVolumeClaim{}}
 	core := p.kube.CoreV1()
-	// The first request goes alone. Until a connection exists, each concurrent request would open one of its own.
-	namespace, err := optional(core.Namespaces().Get(ctx, p.scope.namespace, metav1.GetOptions{}))
-	if err != nil {
-		return nil, err
-	}
-	s.namespace = namespace
 	g, reading := errgroup.WithContext(ctx)
+	g.Go(func() (err error) {
+		s.namespace, err = optional(core.Namespaces().Get(reading, p.scope.namespace, metav1.GetOptions{}))
+		return err
+	})
 	if len(kinds) == 0 {
 		kinds = slices.Collect(maps.Keys(resources))
 	}
 	for _, kind := range kinds {
-		g.Go(func() error { return p.list(reading, s, key{kind: kind, namespace: p.scope.namespace}, "") })
+		g.Go(func() error { return p.list(reading, s, kind) })
 	}
 	g.Go(func() (err error) {
 		s.stored, err = optional(core.ConfigMaps(p.scope.namespace).Get(reading, projects.RecordName, metav1.GetOptions{}))
@@ -60,13 +58,9 @@ func (p *stateStore) read(ctx context.Context, kinds ...string) (*state, error) 
 		}
 		return nil
 	})
-	g.Go(func() error {
-		list, err := core.Pods(p.scope.namespace).List(reading, metav1.ListOptions{})
-		if err != nil {
-			return err
-		}
-		s.pods = sortedPods(podsByName(list))
-		return nil
+	g.Go(func() (err error) {
+		s.pods, err = p.readPods(reading)
+		return err
 	})
 	if err := g.Wait(); err != nil {
 		return nil, err
@@ -75,6 +69,14 @@ func (p *stateStore) read(ctx context.Context, kinds ...string) (*state, error) 
 		return nil, err
 	}
 	return s, p.findWorkloads(s)
+}
+
+func (p *stateStore) readPods(ctx context.Context) ([]*corev1.Pod, error) {
+	list, err := p.kube.CoreV1().Pods(p.scope.namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, err
+	}
+	return sortedPods(podsByName(list)), nil
 }
 
 // readWorkloads is read for the commands that need no other objects.
@@ -127,16 +129,30 @@ func (p *stateStore) checkNamespace(s *state) error {
 	return nil
 }
 
-// list adds the objects of a kind in a namespace to the state.
-func (p *stateStore) list(ctx context.Context, s *state, k key, selector string) error {
-	list, err := k.client(p.dynamic).List(ctx, metav1.ListOptions{LabelSelector: selector})
+// list adds the objects of a kind to the state. The dynamic client would decode the list four times.
+func (p *stateStore) list(ctx context.Context, s *state, kind string) error {
+	resource := resources[kind]
+	request := p.kube.CoreV1().RESTClient().Get().SetHeader("Accept", runtime.ContentTypeJSON)
+	if resource.Group != corev1.GroupName {
+		request = request.AbsPath("apis", resource.Group, resource.Version)
+	}
+	result := request.Namespace(p.scope.namespace).Resource(resource.Resource).Do(ctx)
+	text, err := result.Raw()
 	if err != nil {
-		return err
+		return result.Error() // has the server's message
+	}
+	var list struct {
+		Items []map[string]any `json:"items"`
+	}
+	if err := kubejson.Unmarshal(text, &list); err != nil {
+		return fmt.Errorf("decode the list of %s: %w", resource.Resource, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i := range list.Items {
-		s.objects[keyOf(&list.Items[i])] = &list.Items[i]
+	for _, fields := range list.Items {
+		o := &object{Object: fields}
+		o.SetGroupVersionKind(resource.GroupVersion().WithKind(kind))
+		s.objects[keyOf(o)] = o
 	}
 	return nil
 }

@@ -114,6 +114,7 @@ func (p *Project) Up(ctx context.Context, file *project.Project, o UpOptions) ([
 		return nil, err
 	}
 	pl.backups.report(ctx, slices.Concat(pl.changes.wanted, pl.changes.retained))
+	p.printOutcome(ctx, slices.Concat(pl.changes.wanted, pl.services.existing))
 	return append(pl.services.selected(), serviceNames(pl.services.existing)...), nil
 }
 

@@ -40,6 +40,16 @@ type podWatcher struct {
 	scope    scope
 	kube     kubernetes.Interface
 	progress func(label string) Progress
+	// service, unless it is empty, selects the pods of one workload.
+	service string
+}
+
+// of returns a watcher that is spared the pods of other workloads. The work of a command would otherwise grow with the square of
+// their number.
+func (w *podWatcher) of(only *workload) *podWatcher {
+	narrow := *w
+	narrow.service = only.template.Labels[projects.ServiceLabel]
+	return &narrow
 }
 
 // watch calls check with the project's pods after each change, and once a second.
@@ -66,6 +76,9 @@ func (w *podWatcher) watch(ctx context.Context, check podCheck) error {
 func (w *podWatcher) listAndWatch(ctx context.Context, check podCheck) error {
 	client := w.kube.CoreV1().Pods(w.scope.namespace)
 	options := metav1.ListOptions{LabelSelector: projects.ProjectLabel + "=" + w.scope.label()}
+	if w.service != "" {
+		options.LabelSelector += "," + projects.ServiceLabel + "=" + w.service
+	}
 	list, err := client.List(ctx, options)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errWatch, err)

@@ -13,7 +13,6 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
@@ -89,7 +88,7 @@ func parseWorkload(o *object) (*workload, error) {
 			Conditions []batchv1.JobCondition `json:"conditions"`
 		} `json:"status"`
 	}
-	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &fields); err != nil {
+	if err := convert(map[string]any{"spec": o.Object["spec"], "status": o.Object["status"]}, &fields); err != nil {
 		return nil, err
 	}
 	w := &workload{

@@ -16,20 +16,18 @@ import (
 var loading sync.Mutex
 
 // captureWarnings prepares compose-go for one load, and collects what it logs until stop is called.
-func captureWarnings() (stop func() []string) {
+func captureWarnings() (collected *warnings, stop func()) {
 	loading.Lock()
 	dotenv.RegisterFormat("raw", parseRaw)
 	log := logrus.StandardLogger()
 	out := log.Out
-	collected := &warnings{}
+	collected = &warnings{}
 	hooks := log.ReplaceHooks(logrus.LevelHooks{logrus.WarnLevel: {collected}})
 	log.SetOutput(io.Discard)
-	return func() []string {
+	return collected, func() {
 		defer loading.Unlock()
 		log.SetOutput(out)
 		log.ReplaceHooks(hooks)
-		slices.Sort(collected.texts)
-		return slices.Compact(collected.texts)
 	}
 }
 
@@ -42,10 +40,20 @@ type warnings struct {
 func (*warnings) Levels() []logrus.Level { return []logrus.Level{logrus.WarnLevel} }
 
 func (w *warnings) Fire(e *logrus.Entry) error {
+	w.add(e.Message)
+	return nil
+}
+
+func (w *warnings) add(texts ...string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.texts = append(w.texts, e.Message)
-	return nil
+	w.texts = append(w.texts, texts...)
+}
+
+func (w *warnings) all() []string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.texts)
 }
 
 // parseRaw reads an env_file with `format: raw`, whose values have neither quotes nor variables.

@@ -35,6 +35,8 @@ type Options struct {
 	// Environ is the caller's environment, as from os.Environ.
 	Environ []string
 	Stdin   io.Reader
+	// CacheDir, unless it is empty, is where Load notes which files it has validated.
+	CacheDir string
 }
 
 // Project is a loaded project. Its paths are absolute, and env_file and label_file are resolved.
@@ -68,12 +70,8 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 			err = fmt.Errorf("the Compose file has a value of the wrong type: %v", r)
 		}
 	}()
-	stop := captureWarnings()
-	defer func() {
-		if warnings := stop(); p != nil {
-			p.Warnings = warnings
-		}
-	}()
+	said, stop := captureWarnings()
+	defer stop()
 	files, cleanup, err := o.withStoredInput()
 	if err != nil {
 		return nil, err
@@ -81,7 +79,7 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 	defer cleanup()
 	in := newInputs()
 	sources := writtenSources{}
-	loaded, err := files.load(ctx, in, sources)
+	loaded, err := files.load(ctx, in, sources, said)
 	if err != nil {
 		return nil, err
 	}
@@ -118,6 +116,7 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 		EnvFiles:    envFiles,
 		Inputs:      read,
 		Loaded:      o.loadedFiles(loaded, read, envFiles),
+		Warnings:    slices.Compact(slices.Sorted(slices.Values(said.all()))),
 		Home:        home,
 		SelfNamed:   !o.hasChosenName(loaded.Name, home),
 	}, nil
@@ -205,10 +204,11 @@ func (o Options) withStoredInput() (_ Options, cleanup func(), err error) {
 	}
 	o.Files = slices.Clone(o.Files)
 	o.Files[i] = file.Name()
+	o.CacheDir = "" // the name is new each time
 	return o, cleanup, nil
 }
 
-func (o Options) load(ctx context.Context, in *inputs, sources writtenSources) (*types.Project, error) {
+func (o Options) load(ctx context.Context, in *inputs, sources writtenSources, said *warnings) (*types.Project, error) {
 	envFiles := o.namedEnvFiles()
 	readDotEnv := func(options *cli.ProjectOptions) error {
 		if len(envFiles) == 0 {
@@ -216,7 +216,9 @@ func (o Options) load(ctx context.Context, in *inputs, sources writtenSources) (
 		}
 		return cli.WithDotEnv(options)
 	}
+	last := &validation{}
 	attach := func(options *loader.Options) {
+		options.SkipValidation = last.current
 		if options.Interpolate == nil { // the loader only locates the outermost files
 			return
 		}
@@ -247,9 +249,16 @@ func (o Options) load(ctx context.Context, in *inputs, sources writtenSources) (
 	if !o.namesFiles() {
 		in.add(options.ConfigPaths...)
 	}
+	last = lastValidation(o.CacheDir, options)
+	earlier := len(said.all())
 	loaded, err := options.LoadProject(ctx)
 	if err != nil {
 		return nil, errors.Join(misspelt(slices.Sorted(maps.Keys(in.dirsOf))), err)
+	}
+	if last.current {
+		said.add(last.Warnings...)
+	} else {
+		_ = last.save(in, said.all()[earlier:]) // a home directory may be full or read-only
 	}
 	return loaded, nil
 }

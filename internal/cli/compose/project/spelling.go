@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 
@@ -35,12 +34,9 @@ type visit struct {
 func misspelt(files []string) error {
 	var found []error
 	for _, file := range files {
-		if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() || info.Size() > maxInput {
-			continue // the loader has emptied a pipe, and says why a file cannot be read
-		}
-		text, err := os.ReadFile(file)
+		text, err := readRegular(file)
 		if err != nil {
-			return err
+			continue // the loader has emptied a pipe, and says why a file cannot be read
 		}
 		found = append(found, unknownKeys(file, text)...)
 	}

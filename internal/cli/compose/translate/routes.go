@@ -27,7 +27,7 @@ const (
 )
 
 // UsesMiddlewares reports whether a project defines or names middlewares of Traefik. Its translation then depends on
-// Options.Offers and Options.ClusterDomain.
+// Options.Offers.
 func UsesMiddlewares(p *project.Project) bool {
 	for _, s := range p.AllServices() {
 		for key := range s.Labels {
