@@ -36,7 +36,11 @@ func (c Config) CertificateHost(prefix, name string) *Host {
 
 // Covers reports whether the certificate is valid for a name in lower case, which may be a wildcard.
 func (p *KeyPair) Covers(name string) bool {
-	return slices.Contains(p.Names, name) || slices.Contains(p.Names, WildcardOf(name))
+	has := func(name string) bool {
+		_, found := slices.BinarySearch(p.Names, name)
+		return found
+	}
+	return has(name) || has(WildcardOf(name))
 }
 
 // MaxName is the length of the longest DNS name.

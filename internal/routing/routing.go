@@ -257,7 +257,7 @@ type Backend struct {
 type KeyPair struct {
 	Certificate string `json:"certificate"`
 	Key         string `json:"key"`
-	// Names has the certificate's DNS names, in lower case.
+	// Names has the certificate's DNS names, in lower case and sorted.
 	Names []string `json:"names,omitempty"`
 	// Default marks the cluster's default certificate, under which the routes of all namespaces may be served.
 	Default bool `json:"default,omitempty"`

@@ -2,6 +2,8 @@ package proxy
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"math/rand/v2"
 	"net/netip"
@@ -45,6 +47,7 @@ type route struct {
 	path        string // in the form of urlpath.Path.Decoded; without a final slash for Prefix
 	regexp      *expression
 	unavailable string
+	protection  [sha256.Size]byte // see hashProtection; zero unless the route protects
 	canary      *canary
 	values      []valueMatch
 	turn        atomic.Uint64 // see nextShare
@@ -194,6 +197,9 @@ func newRoute(host string, spec *routing.Route, expressions *expressionCache) *r
 	if !slices.Contains(protocols[:], spec.Protocol) && spec.Protocol != routing.AutoHTTP {
 		r.unavailable = "unsupported protocol " + string(spec.Protocol)
 	}
+	if r.protects() {
+		r.protection = r.hashProtection()
+	}
 	return r
 }
 
@@ -203,11 +209,19 @@ func (r *route) protects() bool {
 }
 
 // protectsLike reports whether two routes admit the same clients.
-func (r *route) protectsLike(other *route) bool {
-	sameState := r.unavailable == other.unavailable && r.Invalid == other.Invalid
-	sameLists := slices.Equal(r.Allow, other.Allow) && slices.Equal(r.Deny, other.Deny)
-	sameLogin := reflect.DeepEqual(r.BasicAuth, other.BasicAuth) && reflect.DeepEqual(r.ExternalAuth, other.ExternalAuth)
-	return sameState && sameLists && sameLogin
+func (r *route) protectsLike(other *route) bool { return r.protection == other.protection }
+
+// hashProtection returns a digest of all that decides which clients the route admits. Its lists are too long to compare for each request.
+func (r *route) hashProtection() [sha256.Size]byte {
+	data, _ := json.Marshal(routing.Route{ // the route has arrived as JSON
+		Unavailable:  r.unavailable,
+		Invalid:      r.Invalid,
+		Allow:        r.Allow,
+		Deny:         r.Deny,
+		BasicAuth:    r.BasicAuth,
+		ExternalAuth: r.ExternalAuth,
+	})
+	return sha256.Sum256(data)
 }
 
 // allows reports whether a client passes the route's source ranges. The deny list wins, and an empty allow list admits all.

@@ -197,3 +197,15 @@ func TestChangedHostKeepsItsExpressions(t *testing.T) {
 		t.Errorf("the host holds %d expressions, want the 5 that it uses", len(next.expressions))
 	}
 }
+
+func TestRequestsCompareNoPasswordFiles(t *testing.T) {
+	withHash := func(hash string) *route {
+		spec := rule("/", routing.Target{Backend: "web"})
+		spec.BasicAuth = &routing.BasicAuth{Users: map[string]string{"ann": hash}}
+		return newRoute("", spec, nil)
+	}
+	r, same, other := withHash("a"), withHash("a"), withHash("b")
+	equal(t, "the same users", r.protectsLike(same), true)
+	equal(t, "another password", r.protectsLike(other), false)
+	equal(t, "allocations", testing.AllocsPerRun(100, func() { r.protectsLike(same) }), 0)
+}

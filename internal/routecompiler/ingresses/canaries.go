@@ -2,6 +2,7 @@ package ingresses
 
 import (
 	"cmp"
+	"maps"
 	"reflect"
 	"slices"
 
@@ -14,11 +15,11 @@ import (
 func (b *ingressBuilder) addCanaries(list []*ingress) {
 	list = slices.DeleteFunc(list, func(in *ingress) bool { return in.invalidCanaryValue })
 	for _, in := range list {
-		own, _ := b.auth.sharedRoute(in)
+		own, size := b.auth.sharedRoute(in)
 		for i := range in.rules {
 			r := &in.rules[i]
 			if main, ok := b.mainRoute(in, r); ok {
-				b.attach(in, own, main, &r.spec.Backend, location(r.host, r.path))
+				b.attach(in, own, size, main, &r.spec.Backend, location(r.host, r.path))
 			}
 		}
 	}
@@ -27,12 +28,12 @@ func (b *ingressBuilder) addCanaries(list []*ingress) {
 		if in.Spec.DefaultBackend == nil {
 			continue
 		}
-		own, _ := b.auth.sharedRoute(in)
+		own, size := b.auth.sharedRoute(in)
 		found := false
 		for _, main := range append(slices.Clip(h.entries), h.fallback) {
 			if main.Route != nil && main.in.Namespace == in.Namespace {
 				found = true
-				b.attach(in, own, main, in.Spec.DefaultBackend, "spec.defaultBackend")
+				b.attach(in, own, size, main, in.Spec.DefaultBackend, "spec.defaultBackend")
 			}
 		}
 		if !found {
@@ -77,8 +78,8 @@ func (b *ingressBuilder) mainRoute(in *ingress, r *rule) (entry, bool) {
 	return entry{}, false
 }
 
-// attach makes a backend the canary of a route. own has the protections that the canary's annotations ask for.
-func (b *ingressBuilder) attach(in *ingress, own *routing.Route, main entry, ref *networkingv1.IngressBackend, where string) {
+// attach makes a backend the canary of a route. own has the protections that the canary's annotations ask for, and size is their size.
+func (b *ingressBuilder) attach(in *ingress, own *routing.Route, size int, main entry, ref *networkingv1.IngressBackend, where string) {
 	target := b.backends.backend(in.Namespace, ref)
 	c := in.canary
 	c.Source = in.route.Source
@@ -100,6 +101,9 @@ func (b *ingressBuilder) attach(in *ingress, own *routing.Route, main entry, ref
 	case own.Unavailable != "":
 		fault = own.Unavailable
 		remedy = "correct its authentication"
+	case !b.budget.reserve(in.Namespace, routeSize+size+encodedSize(c.Affinity)): // before covers, whose work grows with size
+		fault = tooLarge
+		remedy = "remove some"
 	case !covers(main.Route, own):
 		fault = "the main Ingress lacks its source ranges, authentication or forced HTTPS"
 		remedy = "set them on the main Ingress"
@@ -117,9 +121,6 @@ func (b *ingressBuilder) attach(in *ingress, own *routing.Route, main entry, ref
 		reason = ReasonCanaryDown
 		fault = "its Service has no ready endpoints"
 		remedy = "check the Service's pods"
-	case !b.budget.reserve(in.Namespace, routeSize+in.size+encodedSize(c.Affinity)):
-		fault = tooLarge
-		remedy = "remove some"
 	}
 	if fault == "" || reason == ReasonCanaryDown { // the controller does not compile again when endpoints appear
 		b.backends.connections.add(in, target.service, target.port)
@@ -148,5 +149,5 @@ func covers(main, canary *routing.Route) bool {
 
 // hasUsers reports whether a route has basic authentication with exactly these users and hashes.
 func hasUsers(r *routing.Route, users map[string]string) bool {
-	return r.BasicAuth != nil && reflect.DeepEqual(r.BasicAuth.Users, users)
+	return r.BasicAuth != nil && maps.Equal(r.BasicAuth.Users, users)
 }

@@ -172,3 +172,39 @@ func FuzzGatewayAPI(f *testing.F) {
 		}
 	})
 }
+
+func TestComparedPasswordsOfACanaryCountAgainstTheLimit(t *testing.T) {
+	var users strings.Builder
+	for i := range 25000 {
+		fmt.Fprintf(&users, "%x:{SHA}2jmj7l5rSw0yVb/vlWAYkK/YBwk=\n", i)
+	}
+	c := newCluster(t)
+	c.secret("b/main", "auth", users.String())
+	c.secret("b/canary", "auth", users.String())
+	c.ingress("b/main", "b.x/ web", "auth-type: basic", "auth-secret: main")
+	c.ingress("b/canary", append(slices.Repeat([]string{"b.x/ web"}, 7), "canary: true", "auth-type: basic", "auth-secret: canary")...)
+	problems := c.compiler.Compile(c).Problems
+	if !slices.ContainsFunc(problems, func(p Problem) bool { return strings.Contains(p.Message, tooLarge) }) {
+		t.Errorf("none of %d problems names the limit", len(problems))
+	}
+}
+
+func TestNamesOfACertificateAreReadOnce(t *testing.T) {
+	c := newCluster(t)
+	names := []string{"z.x", "M.x", "a.x", "*.y"}
+	c.certificate("b/tls", names...)
+	c.ingress("b/app", "a.x/ web", "tls tls")
+	c.compile()
+	secrets := c.compiler.secrets(c)
+	allocations := func(host string) float64 {
+		return testing.AllocsPerRun(10, func() { secrets.keyPair("b", "tls", host) })
+	}
+	if got, want := allocations("b.x"), allocations("b.y"); got > want {
+		t.Errorf("another name takes %v allocations, want %v as for a covered name", got, want)
+	}
+	for _, name := range names {
+		if fault := secrets.keyPair("b", "tls", strings.ToLower(name)).fault; fault != "" {
+			t.Errorf("for %s, the Secret %s", name, fault)
+		}
+	}
+}

@@ -40,6 +40,8 @@ type keyPair struct {
 	key   string // in Config.KeyPairs
 	size  int
 	fault string
+	// otherNames is the fault for a host that the certificate does not cover.
+	otherNames string
 }
 
 // keyPair returns a Secret's certificate if it is valid for a host. Expiry does not count: the result must not depend on
@@ -51,7 +53,7 @@ func (r secretReader) keyPair(namespace, name, host string) keyPair {
 	}
 	p := r.keyPairs.Get(s, func() keyPair { return parseKeyPair(s) })
 	if p.fault == "" && host != routing.AnyHost && !p.Covers(host) {
-		p.fault = fmt.Sprintf("has a certificate for other names (%.200q)", strings.Join(p.Names, ", "))
+		p.fault = p.otherNames
 	}
 	return p
 }
@@ -82,6 +84,8 @@ func parseKeyPair(s *corev1.Secret) keyPair {
 			p.Names = append(p.Names, strings.ToLower(name))
 		}
 	}
+	p.otherNames = fmt.Sprintf("has a certificate for other names (%.200q)", strings.Join(p.Names, ", "))
+	slices.Sort(p.Names)
 	p.size = encodedSize(p.KeyPair)
 	return p
 }
