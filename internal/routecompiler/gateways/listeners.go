@@ -137,7 +137,8 @@ func (m *Model) readSets() {
 		}
 		from := guest{g, obj.Namespace}
 		added := g.newPorts(list)
-		p.refusal = cmp.Or(m.admitSet(g, obj.Namespace), notUnderstood(gatewayv1.ListenerSetReasonInvalid, d.err))
+		notAdmitted := m.admitSet(g, obj.Namespace)
+		p.refusal = cmp.Or(notAdmitted, notUnderstood(gatewayv1.ListenerSetReasonInvalid, d.err))
 		// One tenant must not use up the listeners and ports of a Gateway that it shares with others.
 		isGuest := obj.Namespace != g.Namespace
 		exceedsGuestLimits := listeners[from]+len(list) > maxGuestListeners || ports[from]+added > maxGuestPorts
@@ -151,6 +152,8 @@ func (m *Model) readSets() {
 			ports[from] += added
 			g.sets = append(g.sets, p)
 			m.addListeners(p, list)
+		} else if !isGuest && !notAdmitted.Exists() {
+			m.declare(p, list) // the Ingresses that it protects are still served
 		}
 	}
 }
@@ -186,14 +189,28 @@ func (g *Resolved) newPorts(list []gatewayv1.Listener) int {
 	return len(ports)
 }
 
-func (m *Model) addListeners(p *parent, list []gatewayv1.Listener) {
-	for i := range list {
-		p.listeners = append(p.listeners, m.listener(p, &list[i]))
-	}
+// declare reads the listeners of a parent. If the parent is in the Gateway's namespace, it adds them to Resolved.Declared.
+func (m *Model) declare(p *parent, list []gatewayv1.Listener) (out []*Listener) {
+	g := p.gateway
 	required := Requirements(p.object)
-	for _, l := range p.listeners {
+	for i := range list {
+		l := m.listener(p, &list[i])
 		l.Required = required[l.Name].Required
 		l.Specific = l.Specific || required[l.Name].Specific
+		out = append(out, l)
+		if p.object.Namespace == g.Namespace {
+			at, _ := slices.BinarySearchFunc(g.Declared[l.port], l, bySpecificity)
+			g.Declared[l.port] = slices.Insert(g.Declared[l.port], at, l)
+		}
+	}
+	return out
+}
+
+func bySpecificity(a, b *Listener) int { return CompareHostnames(a.Hostname, b.Hostname) }
+
+func (m *Model) addListeners(p *parent, list []gatewayv1.Listener) {
+	p.listeners = m.declare(p, list)
+	for _, l := range p.listeners {
 		if l.Protocol != "" {
 			m.place(l)
 		}

@@ -27,6 +27,8 @@ type Resolved struct {
 	NeedsService bool
 	// Sockets is sorted by port. It is empty if the Gateway is invalid.
 	Sockets []*Socket
+	// Declared has the listeners of the Gateway's own namespace by port, also the conflicted and the refused. The most specific is first.
+	Declared map[int32][]*Listener
 	// Assigned has the addresses that the Service has got. Reachable also has its cluster IPs and the fixed addresses.
 	Assigned, Reachable []netip.Addr
 	// BackendKeyPair is the Secret with the client certificate for backends, or the zero Key.
@@ -64,7 +66,7 @@ func (m *Model) readGateways() {
 		if !m.classes.isOwn[string(d.spec.GatewayClassName)] {
 			continue
 		}
-		g := &Resolved{Object: obj, Source: sourceOf(kindGateway, obj)}
+		g := &Resolved{Object: obj, Source: sourceOf(kindGateway, obj), Declared: map[int32][]*Listener{}}
 		g.Gateway.Gateway = &gatewayv1.Gateway{TypeMeta: obj.TypeMeta, ObjectMeta: obj.ObjectMeta, Spec: d.spec}
 		g.own = &parent{kind: kindGateway, object: obj, gateway: g}
 		m.Gateways = append(m.Gateways, g)
@@ -208,7 +210,7 @@ func (m *Model) readServices() {
 		}
 		slices.SortFunc(g.Sockets, func(a, b *Socket) int { return cmp.Compare(a.Number, b.Number) })
 		for _, s := range g.Sockets {
-			slices.SortFunc(s.Listeners, func(a, b *Listener) int { return CompareHostnames(a.Hostname, b.Hostname) })
+			slices.SortFunc(s.Listeners, bySpecificity)
 			s.PodPort = podPorts[s.Number]
 			g.Ports = append(g.Ports, int32(s.Number))
 		}

@@ -185,13 +185,15 @@ func (b *build) guardIngresses(e *entrance, owners *hostOwners) {
 
 // carriesIngresses reports whether a port of a Gateway can serve Ingresses.
 func carriesIngresses(s *gateways.Socket) bool {
-	switch {
-	case len(s.Listeners) == 0: // of an IngressClass
-		return true
-	case s.Number == 80:
-		return s.Listeners[0].Protocol == routing.ListenerHTTP
+	return len(s.Listeners) == 0 || suitsIngresses(s.Listeners[0], int32(s.Number))
+}
+
+// suitsIngresses reports whether a listener has the protocol that Ingresses need on a port.
+func suitsIngresses(l *gateways.Listener, port int32) bool {
+	if port == 80 {
+		return l.Protocol == routing.ListenerHTTP
 	}
-	return s.Number == 443 && s.Listeners[0].UsesTLS()
+	return port == 443 && l.UsesTLS()
 }
 
 // shareGateway serves the Ingresses of an entrance on the ports 80 and 443 of its Gateway.

@@ -399,3 +399,25 @@ func TestPolicySelectsAGatewayByTheLabelsOfItsPods(t *testing.T) {
 		"AuthorizationPolicy net/p: action: CUSTOM, selector: {matchLabels: {app: edge}}")
 	c.expectProtections("with the policy", "503 503")
 }
+
+func TestListenerThatServesNothingStillProtects(t *testing.T) {
+	const exact, wildcard = "port: 443, hostname: app.admin.x, ", "port: 443, hostname: '*.admin.x', "
+	for _, tt := range []struct{ name, guest, own, want string }{
+		{"the same name", exact + managedTLS, exact + managedTLS, "sso"},
+		{"the same wildcard, with the guest's route", wildcard + managedTLS, wildcard + managedTLS, "sso sso"},
+		{"another protocol", "port: 443, protocol: TCP", exact + managedTLS, "sso"},
+		{"an unknown protocol", "port: 22, protocol: TCP", exact + "protocol: https", "sso"},
+		{"an unknown field", "port: 22, protocol: TCP", exact + managedTLS + ", novel: true", "sso"},
+	} {
+		c := newGatewayCluster(t)
+		c.settings("{ingress-gateway: net/edge, load-balancer-addresses: 192.0.2.1-192.0.2.99}")
+		c.apply(edge("{name: h, port: 80, protocol: HTTP}", allSets))
+		c.ingress("a/app", "app.admin.x/ web")
+		c.settle()
+		c.apply(setOf("b", tt.guest)...)
+		c.apply(setOf("net", tt.own)[0] + ", annotations: {" + singleSignOn + "}")
+		if got := protectionSummary(c.settle().Config); got != tt.want {
+			t.Errorf("%s: the routes demand %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}

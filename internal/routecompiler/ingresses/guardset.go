@@ -194,7 +194,7 @@ func (s *guardSet) own(l *gateways.Listener) []*guard {
 		tooWide := l.Specific && slices.Contains(ofGateway, g) && !hasLogin(&g.route)
 		return hasProtection(&g.route) && !tooWide
 	}
-	v := l.Socket.Validation
+	v := valueOr(l.Socket, gateways.Socket{}).Validation
 	demandsCertificates := l.Protocol == routing.ListenerHTTPS && v != nil && !v.Optional
 	l.Replaced = demandsCertificates || slices.ContainsFunc(list, replaces)
 	switch {
@@ -209,30 +209,43 @@ func (s *guardSet) own(l *gateways.Listener) []*guard {
 
 // ofRoutes returns the guards for the routes of a listener that has a Socket.
 func (s *guardSet) ofRoutes(l *gateways.Listener) []*guard {
-	if l.Guest { // it must not escape a listener's protection by a more specific host name
-		for _, wider := range l.Socket.Listeners {
-			if !wider.Guest && routing.HostnameMatches(wider.Hostname, l.Hostname) {
-				return nest(s.own(l), s.own(wider))
-			}
+	if !l.Guest {
+		return s.own(l)
+	}
+	// A guest must not escape a listener's protection by a more specific host name, or by displacing that listener.
+	covers := func(wider *gateways.Listener) bool { return routing.HostnameMatches(wider.Hostname, l.Hostname) }
+	return nest(s.own(l), s.ofDeclared(l.Gateway.Declared[int32(l.Socket.Number)], l.Hostname, covers))
+}
+
+// ofDeclared returns the guards of those listeners of a port that count for a host. A conflicted or refused listener adds its guards,
+// and lifts none of a wider listener.
+func (s *guardSet) ofDeclared(declared []*gateways.Listener, host string, counts func(*gateways.Listener) bool) (list []*guard) {
+	var taker *gateways.Listener // leaves no name of the host to wider listeners
+	for _, l := range declared {
+		if taker != nil && l.Hostname != taker.Hostname {
+			break
+		}
+		if !counts(l) {
+			continue
+		}
+		list = nest(list, s.own(l))
+		if l.Socket != nil && routing.HostnameMatches(l.Hostname, host) {
+			taker = l
 		}
 	}
-	return s.own(l)
+	return list
 }
 
 // ofIngresses returns the guards for a host of the Ingresses on a stored Gateway: those of the listeners from which the host takes
 // names. An Ingress has the same routes on the ports 80 and 443, so the listeners of both count. Tenants' listeners do not count,
 // because a tenant's authentication server would get the requests of other namespaces.
 func (s *guardSet) ofIngresses(g *gateways.Resolved, host string) (list []*guard) {
-	for _, socket := range g.Sockets {
-		for _, l := range socket.Listeners {
-			if !carriesIngresses(socket) || l.Guest || !l.Admits(host) {
-				continue
-			}
-			list = nest(list, s.own(l))
-			if routing.HostnameMatches(l.Hostname, host) { // no name is left for the wider listeners
-				break
-			}
+	for _, port := range []int32{80, 443} {
+		counts := func(l *gateways.Listener) bool {
+			mightSuit := l.Protocol == "" || suitsIngresses(l, port) // the protocol may be misspelt
+			return mightSuit && l.Admits(host)
 		}
+		list = nest(list, s.ofDeclared(g.Declared[port], host, counts))
 	}
 	return nest(list, s.of(g.Object, g.Source, allListeners))
 }
