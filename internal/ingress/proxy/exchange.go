@@ -106,7 +106,7 @@ func (x *exchange) admit() bool {
 		return x.res.refuse(http.StatusInternalServerError, errors.New(r.Invalid))
 	case !r.allows(x.req.client):
 		return x.res.refuse(http.StatusForbidden, errClientAddress)
-	case r.RedirectToHTTPS && x.req.scheme != "https" && !x.req.isChallenge():
+	case x.sel.redirectsToHTTPS():
 		return x.res.redirect(http.StatusPermanentRedirect, "https://"+x.req.host+x.req.requestURI())
 	case x.sel.isPreflight():
 		x.res.begin(http.StatusNoContent, x.res.Header())

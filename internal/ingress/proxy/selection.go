@@ -62,6 +62,16 @@ func (s *selection) fitsServerName(l *listener) bool {
 	return other == l
 }
 
+// redirectsToHTTPS reports whether the request must be repeated over HTTPS.
+func (s *selection) redirectsToHTTPS() bool {
+	if s.listener == nil && s.gateway != nil && s.gateway.RedirectIngresses {
+		// The client has shown no certificate, so even a challenge must not reach the application.
+		forSolver := s.req.isChallenge() && s.route.path == s.req.path.Decoded
+		return !forSolver
+	}
+	return s.route.RedirectToHTTPS && s.req.scheme != "https" && !s.req.isChallenge()
+}
+
 // chooseShare sets the backend of a listener's route, and the filters that apply.
 func (s *selection) chooseShare() {
 	r := s.route

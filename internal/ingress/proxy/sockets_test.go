@@ -451,3 +451,26 @@ func TestPortOfAClassServesOnlyItsIngresses(t *testing.T) {
 		}
 	}
 }
+
+func TestPortThatRedirectsIngressesServesOnlySolvers(t *testing.T) {
+	const challenges = "/.well-known/acme-challenge/"
+	b := newBed(t)
+	p := b.plan()
+	p.Options.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
+	port := p.port(1, "home", 80, "HTTP")
+	port.Ingresses = true
+	port.RedirectIngresses = true
+	p.Hosts["a.test"] = &routing.Host{
+		Namespaces: []string{""},
+		Routes:     []*routing.Route{{Path: challenges + "token", Match: routing.Exact, Target: b.echo("solver")}},
+		Default:    &routing.Route{Target: b.echo("ingress")},
+	}
+	p.host(1, "", "b.test", rule("/", b.echo("route")))
+	p.apply()
+	b.client = b.clientAt(1, false, nil)
+	for _, path := range []string{"/", challenges + "other"} {
+		equal(t, path, b.do("GET", "http://a.test"+path, nil, "X-Forwarded-Proto: https").Header.Get("Location"), "https://a.test"+path)
+	}
+	equal(t, "the solver", b.get("http://a.test"+challenges+"token").result(), "solver")
+	equal(t, "a listener's route", b.get("http://b.test").result(), "route")
+}

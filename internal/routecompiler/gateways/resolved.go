@@ -57,6 +57,12 @@ type Socket struct {
 
 func (g *Resolved) invalid() routes.Fault { return cmp.Or(g.refusal, g.unusable) }
 
+// DemandsCertificates reports whether the Gateway's spec admits only clients with a certificate to HTTPS on a port.
+func (g *Resolved) DemandsCertificates(port int32) bool {
+	v := g.frontendValidation(port)
+	return v != nil && v.Mode != gatewayv1.AllowInsecureFallback
+}
+
 func (m *Model) readGateways() {
 	own, foreign := m.classParameters()
 	for _, obj := range oldestFirst(m.objects, Gateways) {

@@ -184,8 +184,18 @@ func (b *build) guardIngresses(e *entrance, owners *hostOwners) {
 }
 
 // carriesIngresses reports whether a port of a Gateway can serve Ingresses.
-func carriesIngresses(s *gateways.Socket) bool {
-	return len(s.Listeners) == 0 || suitsIngresses(s.Listeners[0], int32(s.Number))
+func carriesIngresses(g *gateways.Resolved, s *gateways.Socket) bool {
+	port := int32(s.Number)
+	suits := func(l *gateways.Listener) bool { return suitsIngresses(l, port) }
+	switch {
+	case len(s.Listeners) == 0: // of an IngressClass
+		return true
+	case !slices.ContainsFunc(g.Declared[port], suits): // a guest must not publish the Ingresses of others
+		return false
+	case port == 443 && g.DemandsCertificates(port) && s.Validation == nil: // only an HTTPS listener makes the port check them
+		return false
+	}
+	return suits(s.Listeners[0])
 }
 
 // suitsIngresses reports whether a listener has the protocol that Ingresses need on a port.
@@ -202,17 +212,19 @@ func (b *gatewayBuilder) shareGateway(e *entrance) {
 		return
 	}
 	sockets := valueOr(e.resolved, gateways.Resolved{}).Sockets
+	demandsCertificates := e.resolved != nil && e.resolved.DemandsCertificates(443)
 	carries := map[uint16]bool{}
 	for _, s := range sockets {
-		carries[s.Number] = carriesIngresses(s)
+		carries[s.Number] = carriesIngresses(e.resolved, s)
 		if port := b.config.Ports[s.PodPort]; port != nil && carries[s.Number] {
 			port.Ingresses = e.prefix == ""
 			port.ClassPrefix = e.prefix
+			port.RedirectIngresses = demandsCertificates && s.Number == 80
 		}
 	}
 	start := fmt.Sprintf("%s names the %.400s, which", e.ChosenBy(), e)
 	for _, in := range e.list {
-		usesTLS := len(in.Spec.TLS) > 0
+		usesTLS := len(in.Spec.TLS) > 0 || demandsCertificates
 		needsHTTPS := usesTLS || !carries[80]
 		switch {
 		case len(sockets) == 0 && e.GatewayName == "":

@@ -421,3 +421,33 @@ func TestListenerThatServesNothingStillProtects(t *testing.T) {
 		}
 	}
 }
+
+func TestNoPortLeadsAroundClientCertificates(t *testing.T) {
+	const plain, https = "port: 80, protocol: HTTP", "port: 443, " + secure
+	for _, tt := range []struct{ name, mode, gateway, guest, own, want string }{
+		{"the Gateway's port 80", "AllowValidOnly", plain, plain, https, "443 80:redirect"},
+		{"optional certificates", "AllowInsecureFallback", plain, plain, https, "443 80"},
+		{"a guest's port 80", "AllowInsecureFallback", https, plain, https, "443"},
+		{"a displaced listener", "AllowValidOnly", plain, "port: 443, protocol: TLS, tls: {mode: Passthrough}", https, "80:redirect"},
+	} {
+		c := newGatewayCluster(t)
+		c.settings("{ingress-gateway: net/edge, load-balancer-addresses: 192.0.2.1-192.0.2.99}")
+		c.secret("net/ca", "ca.crt", string(c.certificate("net/issuer", "ca").Data["tls.crt"]))
+		validation := "{mode: " + tt.mode + `, caCertificateRefs: [{group: "", kind: Secret, name: ca}]}`
+		c.apply(edge("{name: l, "+tt.gateway+"}", allSets, "tls: {frontend: {default: {validation: "+validation+"}}}"))
+		c.apply(setOf("b", tt.guest)[0], setOf("net", tt.own)[0])
+		c.ingress("a/app", "app.example.com/ web")
+		var got []string
+		for _, p := range c.settle().Config.Ports {
+			if p.RedirectIngresses {
+				got = append(got, fmt.Sprint(p.Number, ":redirect"))
+			} else if p.Ingresses {
+				got = append(got, fmt.Sprint(p.Number))
+			}
+		}
+		slices.Sort(got)
+		if strings.Join(got, " ") != tt.want {
+			t.Errorf("%s: the Ingresses have the ports %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
