@@ -19,6 +19,8 @@ const (
 	reloader = "reloader.stakater.com/"
 	// maxPatterns limits the bytes of a list whose items count as regular expressions. They are compiled at each change.
 	maxPatterns = 1024
+	// maxSteps limits the work of a matcher, during which all namespaces wait: the bytes of its expressions times those of all names.
+	maxSteps = 4_000_000
 )
 
 // selection says which ConfigMaps and Secrets restart a workload.
@@ -107,10 +109,11 @@ func (sel selection) forReloader(s *store.Snapshot, resource string) (out []pods
 	})
 }
 
-// matcher returns the test for a list of names and regular expressions, separated by commas.
+// matcher returns the test for a list of names and regular expressions, separated by commas. Beyond maxSteps, only the names count.
 func matcher(list string) func(name string) bool {
 	names := map[string]bool{}
 	var patterns []*regexp.Regexp
+	var size, steps int64
 	for item := range strings.SplitSeq(list, ",") {
 		item = strings.TrimSpace(item)
 		names[item] = true
@@ -119,9 +122,14 @@ func matcher(list string) func(name string) bool {
 		}
 		if re, err := regexp.Compile("^(?:" + item + ")$"); err == nil { // an invalid expression names no object
 			patterns = append(patterns, re)
+			size += int64(len(item))
 		}
 	}
 	return func(name string) bool {
+		steps += size * int64(len(name))
+		if steps > maxSteps {
+			return names[name]
+		}
 		return names[name] || slices.ContainsFunc(patterns, func(re *regexp.Regexp) bool { return re.MatchString(name) })
 	}
 }
