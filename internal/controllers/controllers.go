@@ -198,7 +198,7 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 			}
 		}},
 		{volumesnapshot.Identity, func(w writer, r recorder) { add(volumesnapshot.New(cfg.Source, w, r, cfg.Nodes)...) }},
-		{endpoints.Identity, func(w writer, _ recorder) { add(endpoints.New(w)) }},
+		{endpoints.Identity, func(w writer, r recorder) { add(endpoints.New(w, r)) }},
 		{endpoints.ObjectsIdentity, func(w writer, _ recorder) { add(endpoints.Objects(w)) }},
 		{endpoints.MirrorIdentity, func(w writer, _ recorder) { add(endpoints.Mirror(w)) }},
 		{loadbalancer.Identity, func(w writer, r recorder) { add(loadbalancer.New(w, r)) }},

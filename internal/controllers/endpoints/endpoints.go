@@ -30,7 +30,7 @@ import (
 // Identity declares the controller's name, user and rights.
 var Identity = reconcile.NewIdentity("endpointslice").
 	Allow("create update delete", "discovery.k8s.io", "endpointslices").
-	Allow("create update patch", "", "events")
+	Events("endpoint-slice-controller")
 
 const (
 	resource = "endpointslices.discovery.k8s.io"
@@ -39,11 +39,14 @@ const (
 	workers   = 4
 )
 
-type controller struct{ w reconcile.Writer }
+type controller struct {
+	w      reconcile.Writer
+	events reconcile.Recorder
+}
 
 // New returns the controller.
-func New(w reconcile.Writer) reconcile.Controller {
-	c := &controller{w}
+func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
+	c := &controller{w, events}
 	return reconcile.Controller{
 		Name: Identity.Name, Workers: workers, Reconcile: c.reconcile,
 		Inputs: []reconcile.Input{
@@ -131,6 +134,10 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		}
 	}
 	p := plan(svc, groups, have)
+	if p.omitted > 0 {
+		c.events.Event(svc, corev1.EventTypeWarning, "TooManyPorts", "Some pods get no traffic: the Service is too large for pods with "+
+			"so many different port numbers; give each named port the same number in all pods")
+	}
 	// The garbage collector may be deleting the slices. The remaining slices still follow the pods, because a finalizer can hold the
 	// Service until their addresses belong to other namespaces.
 	if svc.DeletionTimestamp != nil {

@@ -19,6 +19,9 @@ import (
 // perSlice is the maximum number of endpoints in a slice.
 const perSlice = 100
 
+// maxRepeated limits the bytes of ports and labels that the groups of one family repeat. No quota counts slices.
+const maxRepeated = 1 << 20
+
 // group holds the endpoints that can share slices because they have the same
 // address family and ports.
 type group struct {
@@ -30,6 +33,7 @@ type group struct {
 // actions holds the changes of slices.
 type actions struct {
 	create, update, remove []*discoveryv1.EndpointSlice
+	omitted                int // the endpoints beyond maxRepeated
 }
 
 // grouped groups the endpoints of a Service's pods by family and ports: a named
@@ -178,12 +182,35 @@ func hints(distribution, node, zone string) *discoveryv1.EndpointHints {
 // plan distributes the endpoints over the Service's slices. A Service with a
 // selector gets an empty slice for each IP family without endpoints.
 func plan(svc *corev1.Service, groups []group, have []*discoveryv1.EndpointSlice) actions {
+	labels := labelsOf(svc)
+	groups, omitted := limited(groups, labels)
 	for _, family := range svc.Spec.IPFamilies {
 		if len(svc.Spec.Selector) > 0 && !slices.ContainsFunc(groups, func(g group) bool { return g.family == family }) {
 			groups = append(groups, group{family: family})
 		}
 	}
-	return distribute(groups, labelsOf(svc), have)
+	a := distribute(groups, labels, have)
+	a.omitted = omitted
+	return a
+}
+
+// limited returns the groups with the most endpoints that fit into maxRepeated, and at least one of each family. It also counts the
+// endpoints of the other groups.
+func limited(groups []group, labels map[string]string) (fitting []group, omitted int) {
+	sizes := map[corev1.IPFamily]int{}
+	largestFirst := func(a, b group) int { return len(b.endpoints) - len(a.endpoints) }
+	for _, g := range slices.SortedStableFunc(slices.Values(groups), largestFirst) {
+		empty := g.slice(nil)
+		empty.Labels = labels
+		isFirst := sizes[g.family] == 0
+		sizes[g.family] += empty.Size()
+		if isFirst || sizes[g.family] <= maxRepeated {
+			fitting = append(fitting, g)
+		} else {
+			omitted += len(g.endpoints)
+		}
+	}
+	return fitting, omitted
 }
 
 // distribute assigns endpoints to slices with the given labels. Existing

@@ -200,3 +200,38 @@ func TestSlicesPerFamily(t *testing.T) {
 		t.Errorf("removed with the second family: %v", a.remove)
 	}
 }
+
+func TestNamedPortsDoNotMultiplyALargeService(t *testing.T) {
+	var pods []*corev1.Pod
+	for i := range 21 { // the last two have the same number
+		pods = append(pods, pod(i, func(p *corev1.Pod) { p.Spec.Containers[0].Ports[0].ContainerPort += int32(min(i, 19)) }))
+	}
+	for _, tt := range []struct {
+		name                         string
+		ports, labels, wantEndpoints int
+	}{
+		{"a small Service", 10, 10, 21},
+		{"many ports", 2700, 0, 2},
+		{"many labels", 1, 500, 7},
+	} {
+		svc := service()
+		for i := range tt.ports {
+			port := http(intstr.FromString("web"))
+			port.Name = fmt.Sprintf("%060d", i)
+			port.AppProtocol = new(strings.Repeat("a", 314))
+			svc.Spec.Ports = append(svc.Spec.Ports, port)
+		}
+		for i := range tt.labels {
+			svc.Labels[fmt.Sprintf("%0314d", i)] = ""
+		}
+		var size, endpoints int
+		for _, s := range plan(svc, grouped(svc, pods, nil), nil).create {
+			s.Labels = labelsOf(svc)
+			size += s.Size()
+			endpoints += len(s.Endpoints)
+		}
+		if size > 3<<19 || endpoints != tt.wantEndpoints {
+			t.Errorf("%s: %d endpoints in %d bytes, want %d in at most 1.5 MiB", tt.name, endpoints, size, tt.wantEndpoints)
+		}
+	}
+}
