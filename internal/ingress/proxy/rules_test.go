@@ -549,3 +549,9 @@ func TestPinnedCertificate(t *testing.T) {
 		})
 	}
 }
+
+func TestPathThatIsNotUTF8(t *testing.T) {
+	b := newBed(t)
+	b.serveRules(rule("/caf%E9/é ?", b.echo("own")), rule("/", b.echo("other")))
+	equal(t, "the route", b.get("http://a.test/caf%e9/%C3%A9%20%3F/x").result(), "own")
+}

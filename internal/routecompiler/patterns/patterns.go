@@ -29,9 +29,9 @@ const Operators = `\+*?()|[]{}^$`
 
 var escape = regexp.MustCompile(`%([0-9A-Fa-f]{2})?`)
 
-// Decode returns a path whose only escapes are %2F and %25.
+// Decode returns a path whose only escapes are %2F, %25 and those of bytes that are not UTF-8, which JSON would replace.
 func Decode(path string) string {
-	return escape.ReplaceAllStringFunc(path, func(e string) string {
+	decoded := escape.ReplaceAllStringFunc(path, func(e string) string {
 		switch c, err := url.PathUnescape(e); {
 		case err != nil || c == "%":
 			return "%25"
@@ -41,6 +41,14 @@ func Decode(path string) string {
 			return c
 		}
 	})
+	var out strings.Builder
+	for c := range strings.SplitSeq(decoded, "") {
+		if !utf8.ValidString(c) {
+			c = url.PathEscape(c)
+		}
+		out.WriteString(c)
+	}
+	return out.String()
 }
 
 var plainGroup = regexp.MustCompile(`\([^()\\\[]*\)`)

@@ -73,3 +73,10 @@ func TestLiteralStartGivesUpOnDeepGroups(t *testing.T) {
 		}
 	}
 }
+
+func TestDecodedPathSurvivesJSON(t *testing.T) {
+	const path, want = "/caf%e9/%C3%A9%EF%BF%BD", "/caf%E9/é\uFFFD"
+	if got := Decode(path); got != want {
+		t.Errorf("Decode(%q) = %q, want %q", path, got, want)
+	}
+}
