@@ -107,7 +107,10 @@ func listenerWith(routes ...*routing.Route) *listener {
 
 func TestCostlyRoutesStopOnlyTheirNamespace(t *testing.T) {
 	in := func(namespace string, match routing.Match, path string) *routing.Route {
-		return &routing.Route{Source: routing.Source{Namespace: namespace}, Match: match, Path: path}
+		r := rule(path, routing.Target{Backend: "web"})
+		r.Source.Namespace = namespace
+		r.Match = match
+		return r
 	}
 	costly := in("evil", routing.Full, `/(?:.*a?){300}N`)
 	l := listenerWith(costly, costly, costly, costly, in("evil", routing.Prefix, "/"), in("victim", routing.Full, "/a+"))
@@ -126,18 +129,20 @@ func TestCostlyRoutesStopOnlyTheirNamespace(t *testing.T) {
 
 func TestCostlyRequestPassesNoProtectedRoute(t *testing.T) {
 	costly := &routing.Route{Source: routing.Source{Namespace: "net"}, Match: routing.Full, Path: `/(?:.*a?){300}N`}
-	protected := rule("/")
+	costly.Backends = make([]routing.WeightedBackend, 1)
+	protected := rule("/", routing.Target{Backend: "web"})
 	protected.Source = costly.Source
 	protected.BasicAuth = &routing.BasicAuth{}
-	m := matcher{listener: listenerWith(costly, costly, costly, costly, protected, rule("/")), name: "a.test", request: &http.Request{}}
+	open := rule("/", routing.Target{Backend: "web"})
+	m := matcher{listener: listenerWith(costly, costly, costly, costly, protected, open), name: "a.test", request: &http.Request{}}
 	_, err := m.route(urlpath.Path{Decoded: "/" + strings.Repeat("a", 1000)})
 	equal(t, "error", err, errAmbiguousRequest)
 }
 
 func TestConditionsAreMetered(t *testing.T) {
-	r := rule("/")
+	r := rule("/", routing.Target{Backend: "web"})
 	r.Conditions = &routing.Conditions{Headers: slices.Repeat([]routing.ValueMatch{{Name: "A", Value: "b"}}, 16)}
-	l := listenerWith(append(slices.Repeat([]*routing.Route{r}, 1000), rule("/"))...)
+	l := listenerWith(append(slices.Repeat([]*routing.Route{r}, 1000), rule("/", r.Backends[0].Target))...)
 	for readings, want := range map[int]error{0: nil, 60: errTooCostly} {
 		m := matcher{listener: l, name: "a.test", request: &http.Request{}}
 		_, err := m.route(urlpath.Path{Decoded: "/a", Readings: slices.Repeat([]string{"/b"}, readings)})
@@ -554,4 +559,14 @@ func TestPathThatIsNotUTF8(t *testing.T) {
 	b := newBed(t)
 	b.serveRules(rule("/caf%E9/é ?", b.echo("own")), rule("/", b.echo("other")))
 	equal(t, "the route", b.get("http://a.test/caf%e9/%C3%A9%20%3F/x").result(), "own")
+}
+
+func TestRuleWithoutBackendsProtects(t *testing.T) {
+	b := newBed(t)
+	refusing := rule("/")
+	refusing.Conditions = &routing.Conditions{Query: []routing.ValueMatch{{Name: "do", Value: "admin"}}}
+	b.serveRules(refusing, rule("/", b.echo("open")))
+	for query, want := range map[string]string{"do=admin": "500", "do=x&do=admin": "400", "do=x": "open"} {
+		equal(t, query, b.get("http://a.test/?"+query).result(), want)
+	}
 }

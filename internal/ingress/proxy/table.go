@@ -205,11 +205,20 @@ func newRoute(host string, spec *routing.Route, expressions *expressionCache) *r
 
 // protects reports whether the route refuses some requests, or might be meant to.
 func (r *route) protects() bool {
-	return len(r.Allow)+len(r.Deny) > 0 || r.BasicAuth != nil || r.ExternalAuth != nil || r.unavailable != "" || r.Invalid != ""
+	return len(r.Allow)+len(r.Deny) > 0 || r.BasicAuth != nil || r.ExternalAuth != nil || r.refusesAll()
+}
+
+// refusesAll reports whether the route is broken, or has neither a backend nor a redirect.
+func (r *route) refusesAll() bool {
+	filterRedirects := r.Filters != nil && r.Filters.Redirect != nil
+	answers := r.Backend != "" || len(r.Backends) > 0 || r.Redirect != nil || filterRedirects
+	return !answers || r.unavailable != "" || r.Invalid != ""
 }
 
 // protectsLike reports whether two routes admit the same clients.
-func (r *route) protectsLike(other *route) bool { return r.protection == other.protection }
+func (r *route) protectsLike(other *route) bool {
+	return r.protection == other.protection && r.refusesAll() == other.refusesAll()
+}
 
 // hashProtection returns a digest of all that decides which clients the route admits. Its lists are too long to compare for each request.
 func (r *route) hashProtection() [sha256.Size]byte {
