@@ -213,13 +213,24 @@ func (b *build) foreignHosts(e *entrance, serves func(*route, place) bool) (fore
 		}
 		refused := func(namespace string) bool { return b.owners.grant(name, namespace, nil) == noRight }
 		wildcard := routing.WildcardOf(name)
-		reachesCatchAll := !slices.ContainsFunc(routed[wildcard], h.admits)
+		reachesCatchAll := !slices.ContainsFunc(closestRouted(routed, name), h.admits)
 		takenByCatchAll := reachesCatchAll && slices.ContainsFunc(takers[routing.AnyHost], refused)
 		if takenByCatchAll || slices.ContainsFunc(takers[wildcard], refused) {
 			foreign = append(foreign, &host{Host: &routing.Host{Namespaces: h.Namespaces}, name: name, owner: h.owner})
 		}
 	}
 	return foreign
+}
+
+// closestRouted returns the entry of the most specific host that covers a name, apart from AnyHost. Unlike the wildcard of an
+// Ingress, that of a route covers any number of labels.
+func closestRouted(routed map[string][]string, name string) []string {
+	for host := range routing.Covering(name) {
+		if host != routing.AnyHost && routed[host] != nil {
+			return routed[host]
+		}
+	}
+	return nil
 }
 
 // withholdForeignHosts adds the empty hosts to an entrance before its Ingresses, so that they can borrow certificates.

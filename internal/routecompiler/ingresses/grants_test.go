@@ -266,3 +266,15 @@ func TestNameOfAListenerOutlastsItsGateway(t *testing.T) {
 		}
 	}
 }
+
+func TestCatchAllIngressDisplacesNoWildcardRouteOfTheOwner(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.settings("{ingress-gateway: net/edge}")
+	c.addInsideClass()
+	c.ingress("a/nas", "nas.shop.home.arpa/ web", "kubernetes.io/ingress.class: inside")
+	c.ingress("b/all", "/ web")
+	c.apply("HTTPRoute a/wide: " + onEdge + ", hostnames: ['*.home.arpa'], rules: [{" + toWeb + "}]")
+	if h := c.settle().Config.Hosts["nas.shop.home.arpa"]; h != nil {
+		t.Errorf("the default entrance has the host %+v, want the name left to the route", h)
+	}
+}
