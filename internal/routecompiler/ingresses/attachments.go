@@ -409,8 +409,10 @@ func (b *gatewayBuilder) warnOfSharing(name string, list []candidate) {
 	}
 	var guest *route
 	for i, c := range list {
-		// A catch-all route is meant to cover the hosts of others.
-		if h.admits(c.from.Namespace) || c.written == routing.AnyHost || !startsRoute(list, i) {
+		// A catch-all route is meant to cover the hosts of others. On a listener for one name, it competes for that name.
+		competes := isExact(name) && forwards(c.from.Route)
+		isCatchAll := c.written == routing.AnyHost && !competes
+		if h.admits(c.from.Namespace) || isCatchAll || !startsRoute(list, i) {
 			continue
 		}
 		guest = cmp.Or(guest, c.from)

@@ -278,3 +278,13 @@ func TestCatchAllIngressDisplacesNoWildcardRouteOfTheOwner(t *testing.T) {
 		t.Errorf("the default entrance has the host %+v, want the name left to the route", h)
 	}
 }
+
+func TestRouteWithoutHostnamesSharesItsListenersHost(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.apply(edge("{name: h, port: 80, protocol: HTTP, hostname: x, "+fromAll+"}"), annotatedApp(singleSignOn))
+	c.settle()
+	c.apply("HTTPRoute b/app: " + onEdge + ", rules: [{matches: [{path: {value: /api}}], " + toWeb + "}]")
+	if r := c.settle(); troubled(r) != "a b" || r.Problems[0].Reason != ReasonHostShared {
+		t.Errorf("problems %+v, want HostShared for both routes", r.Problems)
+	}
+}
