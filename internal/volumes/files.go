@@ -33,10 +33,14 @@ type Files struct {
 	files   map[string]file
 	size    int
 	pages   int
+	entries int // the elements of all paths
 }
 
 // entrySize is about the memory that the kernel needs for a file or directory, in bytes.
 const entrySize = 1 << 10
+
+// shortPath is a length up to which a tmpfs needs no page for the link to a file.
+const shortPath = 100
 
 // Size returns the total size of the added files, in bytes, with entrySize for each element of their paths.
 func (f *Files) Size() int { return f.size }
@@ -61,8 +65,13 @@ func (f *Files) Add(path string, data []byte, mode uint32) {
 		f.files = map[string]file{}
 	}
 	f.files[path] = file{data: unique.Make(string(data)), mode: os.FileMode(mode) & os.ModePerm}
-	f.size += len(data) + entrySize*(strings.Count(path, "/")+1)
+	entries := strings.Count(path, "/") + 1
+	f.entries += entries
+	f.size += len(data) + entrySize*entries
 	f.pages += (len(data) + os.Getpagesize() - 1) / os.Getpagesize()
+	if len(path) > shortPath {
+		f.pages++
+	}
 }
 
 // AddOwned is Add for a file that is owned by a user.
@@ -75,7 +84,7 @@ func (f *Files) AddOwned(path string, data []byte, mode uint32, user int64) {
 
 // write updates dir to contain the files. It changes nothing if they are already there.
 func (f *Files) write(dir string, group *int64) error {
-	if err := scratch(dir, Empty{Memory: f.Memory, FirstID: f.FirstID}, 0o755, nil); err != nil { // any user in the pod reads it
+	if err := f.prepare(dir); err != nil {
 		return err
 	}
 	for path := range f.files {
@@ -85,6 +94,9 @@ func (f *Files) write(dir string, group *int64) error {
 	}
 	current, err := os.Readlink(filepath.Join(dir, dataLink))
 	if err != nil || !f.same(beneath.Join(dir, current)) {
+		if err := clearOld(dir, current); err != nil { // the new set may need the room
+			return err
+		}
 		if current, err = f.replace(dir, group); err != nil {
 			return err
 		}
@@ -95,6 +107,29 @@ func (f *Files) write(dir string, group *int64) error {
 		return err
 	}
 	return clearOld(dir, current)
+}
+
+// A pod can keep replaced files in memory by holding them open, and the kernel charges them to noded. So the tmpfs is limited.
+const (
+	// maxSets allows for the current set of files, the next set, and two old sets that subPaths or programs still use.
+	maxSets = 4
+	// sparePages lets a small volume, such as a token's, keep more old files. spareInodes is for mount points.
+	sparePages  = 16
+	spareInodes = 512
+)
+
+// prepare creates the volume's directory, with room for the files. A tmpfs never shrinks, because larger old sets may be in use.
+func (f *Files) prepare(dir string) error {
+	const mode = 0o755 // any user in the pod reads it
+	if !f.Memory {
+		return scratch(dir, Empty{}, mode, nil)
+	}
+	size := int64(maxSets*f.pages+sparePages) * int64(os.Getpagesize())
+	inodes := uint64((maxSets+2)*f.entries + spareInodes) // with the links to the current and the next set
+	if !mounted(dir) {
+		return scratch(dir, Empty{Memory: true, Size: size, FirstID: f.FirstID, inodes: inodes}, mode, nil)
+	}
+	return growTmpfs(dir, size, inodes)
 }
 
 // replace writes a new set of files, points the volume's ..data link to it, and returns its name.

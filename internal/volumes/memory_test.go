@@ -1,6 +1,8 @@
 package volumes
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -56,4 +58,63 @@ func TestResizeInMemory(t *testing.T) {
 	}
 	resize(1, 4)
 	resize(3, 3)
+}
+
+// secretVolume returns a store, and a function that gives its volume count files of a size, and a changed file.
+func secretVolume(t *testing.T) (*Store, func(count, size int) (dir string, err error)) {
+	testkit.NeedsRoot(t)
+	s := open(t)
+	t.Cleanup(func() { noError(t, s.Remove(t.Context(), "pod-1")) })
+	version := 0
+	return s, func(count, size int) (string, error) {
+		version++
+		f := files("version", fmt.Sprint(version))
+		f.Memory = true
+		for i := range count {
+			f.Add(fmt.Sprint("sub/", i), make([]byte, size), 0o600)
+		}
+		paths, err := s.Apply(t.Context(), Config{User: User{PodID: "pod-1"}, Volumes: []Volume{{Name: "v", Files: f}}})
+		return paths["v"], err
+	}
+}
+
+func TestOpenFilesOfASecretAreLimited(t *testing.T) {
+	for _, tt := range []struct {
+		name        string
+		count, size int
+	}{{"pages", 1, 1 << 20}, {"inodes", 200, 0}} {
+		t.Run(tt.name, func(t *testing.T) {
+			_, update := secretVolume(t)
+			var held []*os.File
+			dir, err := update(tt.count, tt.size)
+			for n := 0; n < 20 && err == nil; n++ {
+				for i := range tt.count {
+					f, err := os.Open(fmt.Sprint(dir, "/sub/", i))
+					noError(t, err)
+					held = append(held, f)
+				}
+				dir, err = update(tt.count, tt.size)
+			}
+			if !errors.Is(err, unix.ENOSPC) {
+				t.Errorf("update with %d open files: got %v, want ENOSPC", len(held), err)
+			}
+			for _, f := range held {
+				noError(t, f.Close())
+			}
+			_, err = update(tt.count, tt.size)
+			noError(t, err)
+		})
+	}
+}
+
+func TestSecretGrowsAndShrinksBesideSubPaths(t *testing.T) {
+	s, update := secretVolume(t)
+	for i, count := range []int{1, 700, 700, 700, 700, 1, 1, 700} {
+		dir, err := update(count, 1)
+		noError(t, err)
+		if i == 1 || i == 2 {
+			_, err = s.SubPath(t.Context(), "pod-1", fmt.Sprint("c-", i), dir, "sub")
+			noError(t, err)
+		}
+	}
 }

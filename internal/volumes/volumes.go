@@ -47,6 +47,8 @@ type Empty struct {
 	PageSize int64
 	// FirstID is added to the IDs of the owner and the group of a file system in memory.
 	FirstID int64
+	// inodes limits the files of a new tmpfs, if it is greater than 0.
+	inodes uint64
 }
 
 // Host is a path of the node. Type is "" (no check) or one of Kubernetes' hostPath types. A path of
@@ -249,6 +251,9 @@ func scratch(dir string, e Empty, mode os.FileMode, group *int64) error {
 	if e.Size > 0 {
 		opts += fmt.Sprintf(",size=%d", e.Size)
 	}
+	if e.inodes > 0 {
+		opts += fmt.Sprintf(",nr_inodes=%d", e.inodes)
+	}
 	kind := "tmpfs"
 	if e.PageSize > 0 {
 		kind = "hugetlbfs"
@@ -276,6 +281,23 @@ func resizeTmpfs(dir string, size int64) error {
 	filesDoNotFit := size <= has && errors.Is(err, unix.EINVAL)
 	if err != nil && !filesDoNotFit {
 		return fmt.Errorf("resize tmpfs: %w", err)
+	}
+	return nil
+}
+
+// growTmpfs raises the limits of a mounted tmpfs to at least size bytes and a number of inodes.
+func growTmpfs(dir string, size int64, inodes uint64) error {
+	var st unix.Statfs_t
+	if err := unix.Statfs(dir, &st); err != nil {
+		return &os.PathError{Op: "statfs", Path: dir, Err: err}
+	}
+	has := int64(st.Blocks) * st.Bsize
+	if size <= has && inodes <= st.Files {
+		return nil
+	}
+	opts := fmt.Sprintf("size=%d,nr_inodes=%d", max(size, has), max(inodes, st.Files))
+	if err := unix.Mount("", dir, "", unix.MS_REMOUNT|scratchFlags, opts); err != nil {
+		return fmt.Errorf("grow tmpfs: %w", err)
 	}
 	return nil
 }

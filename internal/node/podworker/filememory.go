@@ -26,12 +26,19 @@ func (p *podRecord) limits() runtime.Resources {
 }
 
 // chargeFiles lowers the pod's memory limit before the files of cfg are written. The limit does not rise again when files shrink.
-// If the files do not fit, chargeFiles removes the largest volumes from cfg, so that a token in a small volume is still renewed.
+// If the files do not fit, chargeFiles removes the volumes that grow most from cfg, so that a token is still renewed.
 func (r resizer) chargeFiles(ctx context.Context, p *podRecord, cfg *volumes.Config) error {
-	err := r.makeRoom(ctx, p, fileMemory(cfg.Volumes))
-	for err != nil && fileMemory(cfg.Volumes) > p.state.fileMemory {
-		largest := slices.MaxFunc(cfg.Volumes, func(a, b volumes.Volume) int { return cmp.Compare(memoryOf(a), memoryOf(b)) })
+	if p.state.filePeaks == nil {
+		p.state.filePeaks = filePeaks{}
+	}
+	peaks := p.state.filePeaks
+	err := r.makeRoom(ctx, p, peaks.totalWith(cfg.Volumes))
+	for err != nil && peaks.totalWith(cfg.Volumes) > p.state.fileMemory {
+		largest := slices.MaxFunc(cfg.Volumes, func(a, b volumes.Volume) int { return cmp.Compare(peaks.growth(a), peaks.growth(b)) })
 		cfg.Volumes = slices.DeleteFunc(cfg.Volumes, func(v volumes.Volume) bool { return v.Name == largest.Name })
+	}
+	for _, v := range cfg.Volumes {
+		peaks[v.Name] += peaks.growth(v)
 	}
 	return err
 }
@@ -60,17 +67,24 @@ func (r resizer) makeRoom(ctx context.Context, p *podRecord, size int64) error {
 	return nil
 }
 
-// fileMemory returns how many bytes of volumes count against their pod's limit.
-func fileMemory(all []volumes.Volume) (size int64) {
-	for _, v := range all {
-		size += memoryOf(v)
+// filePeaks has the largest size in memory so far of each volume, by name. A pod can hold the files of that time open.
+type filePeaks map[string]int64
+
+// totalWith returns how many bytes count against the pod's limit once the volumes are written.
+func (f filePeaks) totalWith(next []volumes.Volume) (size int64) {
+	for _, peak := range f {
+		size += peak
+	}
+	for _, v := range next {
+		size += f.growth(v)
 	}
 	return size - size%fileMemoryUnit
 }
 
-func memoryOf(v volumes.Volume) int64 {
+// growth returns by how many bytes a volume exceeds its peak.
+func (f filePeaks) growth(v volumes.Volume) int64 {
 	if v.Files == nil {
 		return 0
 	}
-	return v.Files.MemorySize()
+	return max(v.Files.MemorySize()-f[v.Name], 0)
 }

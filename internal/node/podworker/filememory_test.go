@@ -60,3 +60,21 @@ func TestSmallVolumesAreUpdatedBesideOversizedVolumes(t *testing.T) {
 		t.Errorf("%d volumes are left, with the error %v; want only the token", len(cfg.Volumes), err)
 	}
 }
+
+// TestEachVolumeCountsAtItsLargestSize has volumes grow in turn. The pod may keep the former files of each open.
+func TestEachVolumeCountsAtItsLargestSize(t *testing.T) {
+	p := &podRecord{pod: podOf(corev1.RestartPolicyAlways, sized(con("a", "serve"), "cpu=100m memory=8Mi"))}
+	for _, large := range []int{0, 1, 0} {
+		cfg := volumes.Config{Volumes: []volumes.Volume{
+			{Name: "a", Files: &volumes.Files{Memory: true}},
+			{Name: "b", Files: &volumes.Files{Memory: true}},
+		}}
+		cfg.Volumes[large].Files.Add("file", make([]byte, 1<<20), 0o600)
+		if err := (resizer{}).chargeFiles(t.Context(), p, &cfg); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := p.limits().Memory >> 20; got != 6 {
+		t.Errorf("the limit is %d MiB, want 6", got)
+	}
+}

@@ -36,6 +36,7 @@ type state struct {
 	firstID uint32
 	// fileMemory is how many bytes the files in memory take of the pod's memory limit.
 	fileMemory int64
+	filePeaks  filePeaks
 	// devicesDone means that the containers have the devices that they request.
 	devicesDone bool
 	// volumesDone means that the volumes exist. stale means that their
