@@ -67,7 +67,7 @@ func (f filesystem) read(s signal) (l level, used int64, err error) {
 // diskGauges returns the bytes and the inodes of each file system.
 func (m *Monitor) diskGauges() (gauges []gauge, err error) {
 	d := m.o.Dirs
-	list, err := filesystems(d.Containers, d.EmptyDirs, d.Images, d.Logs, d.Volumes)
+	list, err := filesystems(d.Containers, d.EmptyDirs, d.Images, d.Pods, d.Logs, d.Volumes)
 	for _, f := range list {
 		for _, s := range []signal{diskAvailable, inodesFree} {
 			g := gauge{signal: s, place: f.dirs[0], read: func() (level, error) {
@@ -97,7 +97,7 @@ func (s signal) of(d stats.Disk) int64 {
 	return d.Bytes
 }
 
-// diskUsage measures the writable layers, logs and emptyDirs that the pods have on a file system, and the deleted files that they
+// diskUsage measures the writable layers, FilledDirs and emptyDirs that the pods have on a file system, and the deleted files that they
 // hold open. Claims and hostPath volumes do not count, since they outlive an eviction.
 func (m *Monitor) diskUsage(ctx context.Context, f filesystem, s signal) ([]usage, error) {
 	l, all, err := f.read(s)
@@ -140,8 +140,8 @@ func (m *Monitor) diskUsage(ctx context.Context, f filesystem, s signal) ([]usag
 				count(c.Name, d, ignoreGone(err))
 			}
 		}
-		for _, c := range containerStatuses(u.pod) {
-			add(m.o.Dirs.Logs, beneath.Join(podworker.LogDir(m.o.Dirs.Logs, u.pod), c.Name), c.Name)
+		for _, dir := range podworker.FilledDirs(m.o.Dirs.Pods, m.o.Dirs.Logs, u.pod) {
+			add(dir.Root, dir.Path, dir.Container)
 		}
 		for _, v := range u.pod.Spec.Volumes {
 			if v.EmptyDir != nil && v.EmptyDir.Medium != corev1.StorageMediumMemory {

@@ -54,6 +54,8 @@ type Dirs struct {
 	// Containers has the writable layers, and EmptyDirs has each emptyDir at POD-UID/NAME.
 	Containers, EmptyDirs string
 	Images, Logs, Volumes string
+	// Pods has the directories of the pods' workers.
+	Pods string
 }
 
 // Eviction says why a pod is evicted.

@@ -196,6 +196,19 @@ func TestSeparateDisks(t *testing.T) {
 	check("False")
 }
 
+func TestMountedFilesCountForEviction(t *testing.T) {
+	dir := t.TempDir()
+	b := newBed(t, Options{Meter: &stats.Meter{}, Dirs: Dirs{Pods: dir, Logs: t.TempDir()}})
+	b.pods = []*corev1.Pod{podOf("writer", 0, 0)}
+	b.write(dir+"/writer/etc/hosts", make([]byte, mib))
+	b.write(dir+"/writer/termination/main-0", make([]byte, mib))
+	got, err := b.diskUsage(t.Context(), filesystem{dirs: []string{dir}}, diskAvailable)
+	b.no(err)
+	if got[0].total < 2*mib {
+		t.Errorf("the pod uses %d bytes, want 2 MiB", got[0].total)
+	}
+}
+
 // TestCgroups checks the pods' memory and the limits of processes, with the files of both versions of cgroups.
 func TestCgroups(t *testing.T) {
 	for _, v2 := range []bool{false, true} {

@@ -68,7 +68,7 @@ func Clean(ctx context.Context, c nodeconfig.Config, also Extras, out io.Writer)
 		return fmt.Errorf("remove the logs of deleted pods: %w", err)
 	}
 	if also.Data {
-		if err := podworker.CleanLogs(c.LogDir, filepath.Join(c.DataDir, "pods")); err != nil {
+		if err := podworker.CleanLogs(c.LogDir, c.PodsDir()); err != nil {
 			return fmt.Errorf("remove the pods' logs: %w", err)
 		}
 		cleanKubeletDir(ctx, c.KubeletDir)

@@ -54,7 +54,7 @@ func Open(ctx context.Context, c nodeconfig.Config, metrics *prometheus.Registry
 			err = errors.Join(err, h.Close())
 		}
 	}()
-	for _, dir := range []string{c.DataDir, c.RunDir, c.LogDir, filepath.Join(c.DataDir, "pods")} {
+	for _, dir := range []string{c.DataDir, c.RunDir, c.LogDir, c.PodsDir()} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return h, fmt.Errorf("create %s: %w", dir, err)
 		}

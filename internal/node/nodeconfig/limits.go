@@ -97,6 +97,7 @@ func (c *Config) eviction() (*eviction.Options, error) {
 	}
 	o := &eviction.Options{PodsCgroup: runc.PodsCgroup(c.CgroupRoot), PodsMemory: limits.Memory, Dirs: eviction.Dirs{
 		Containers: c.RuntimeDir(), EmptyDirs: c.EmptyDirs(), Images: c.imageDir(), Logs: c.LogDir, Volumes: c.VolumeDir,
+		Pods: c.PodsDir(),
 	}}
 	if o.Hold, err = time.ParseDuration(c.PressureHold); err != nil || o.Hold < 0 {
 		return nil, fmt.Errorf("pressure-hold %q: must be a duration such as 5m", c.PressureHold)

@@ -29,6 +29,9 @@ func (c *Config) MembershipFile() string { return filepath.Join(c.DataDir, "clus
 // RuntimeDir returns the directory that holds the runtime's state.
 func (c *Config) RuntimeDir() string { return filepath.Join(c.DataDir, "runtime") }
 
+// PodsDir returns the directory that holds the files of the pods' workers.
+func (c *Config) PodsDir() string { return filepath.Join(c.DataDir, "pods") }
+
 // EmptyDirs returns the directory that holds the pods' emptyDir volumes.
 func (c *Config) EmptyDirs() string { return filepath.Join(c.DataDir, "volumes") }
 

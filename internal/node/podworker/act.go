@@ -125,7 +125,7 @@ func (w *Worker) removeResources(ctx context.Context, pod *corev1.Pod) error {
 	if err := w.devices.free(ctx); err != nil {
 		return err
 	}
-	return w.sandbox.releaseIDs(uid)
+	return errors.Join(w.files.removeMounted(), w.sandbox.releaseIDs(uid))
 }
 
 func (w *Worker) afterTearDown(err error) {

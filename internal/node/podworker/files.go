@@ -25,6 +25,7 @@ const (
 	maxLogLines    = 80
 	maxLogTail     = 64 << 10 // the part of a log that is searched for its last lines
 	terminationDir = "termination"
+	etcDir         = "etc"
 )
 
 // podFiles manages a pod's directory and logs.
@@ -44,6 +45,40 @@ func newPodFiles(root, logRoot string, pod *corev1.Pod) podFiles {
 		logRoot:   logRoot,
 		logDir:    LogDir(logRoot, pod),
 	}
+}
+
+// FilledDir is a directory of a worker that the pod's containers can fill.
+type FilledDir struct {
+	// Root is the node's directory that contains Path.
+	Root, Path string
+	// Container is empty if the directory counts only for the pod as a whole.
+	Container string
+}
+
+// FilledDirs returns the directories that count as a pod's ephemeral storage, besides its writable layers and emptyDirs. root and
+// logRoot are the node's Dir and LogDir.
+func FilledDirs(root, logRoot string, pod *corev1.Pod) (dirs []FilledDir) {
+	f := newPodFiles(root, logRoot, pod)
+	for _, dir := range f.mountedDirs() {
+		dirs = append(dirs, FilledDir{Root: root, Path: dir})
+	}
+	for _, c := range everyContainer(pod) {
+		dirs = append(dirs, FilledDir{Root: logRoot, Path: beneath.Join(f.logDir, c.Name), Container: c.Name})
+	}
+	return dirs
+}
+
+// mountedDirs returns the directories whose files are mounted in containers, which can write them.
+func (f podFiles) mountedDirs() []string {
+	return []string{filepath.Join(f.dir, etcDir), filepath.Join(f.dir, terminationDir)}
+}
+
+// removeMounted frees the space of mountedDirs. The pod's containers must be gone.
+func (f podFiles) removeMounted() (failed error) {
+	for _, dir := range f.mountedDirs() {
+		failed = errors.Join(failed, os.RemoveAll(dir))
+	}
+	return failed
 }
 
 // mkdir creates the pod's directory, or a directory in it. Only root may enter: containers can write to the
@@ -86,7 +121,7 @@ func (f podFiles) removeRun(container string, n int, id string) error {
 
 // writeEtc writes the files, given by name, that the containers have in /etc.
 func (f podFiles) writeEtc(files map[string]string) error {
-	dir := filepath.Join(f.dir, "etc")
+	dir := filepath.Join(f.dir, etcDir)
 	if err := f.mkdir(dir); err != nil {
 		return fmt.Errorf("create the pod's directory: %w", err)
 	}
@@ -104,7 +139,7 @@ func (f podFiles) etcMounts(spec *corev1.Container) []runtime.Mount {
 	for _, name := range []string{"resolv.conf", "hosts", "hostname"} {
 		target := "/etc/" + name
 		if !mounts(spec, target) {
-			out = append(out, runtime.Mount{Source: beneath.Join(f.dir, "etc", name), Target: target})
+			out = append(out, runtime.Mount{Source: beneath.Join(f.dir, etcDir, name), Target: target})
 		}
 	}
 	return out

@@ -127,7 +127,7 @@ func (s podSandbox) followNode(p *podRecord) error {
 		return nil
 	}
 	const maxHosts = 1 << 20
-	present := readPart(filepath.Join(s.files.dir, "etc", "hosts"), maxHosts, false)
+	present := readPart(filepath.Join(s.files.dir, etcDir, "hosts"), maxHosts, false)
 	lacks := func(a netip.Addr) bool { return !bytes.Contains(present, []byte("\n"+a.String()+"\t")) }
 	if !slices.ContainsFunc(s.nodeAddresses, lacks) {
 		return nil // the lines that the container has added stay

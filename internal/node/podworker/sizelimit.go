@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
-	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/node/stats"
 )
 
@@ -26,8 +25,8 @@ type sizeLimit struct {
 
 // sizeLimits returns the limits of the pod's emptyDirs on disk, and its limits of ephemeral-storage. A
 // container's limit covers its writable layer and its logs; the sum of these limits also covers the
-// emptyDirs.
-func sizeLimits(p *podRecord, logDir string, volumePaths map[string]string) (out []sizeLimit) {
+// emptyDirs, the termination messages and the files in /etc.
+func sizeLimits(p *podRecord, files podFiles, volumePaths map[string]string) (out []sizeLimit) {
 	var all []string
 	for _, v := range p.pod.Spec.Volumes {
 		if e := v.EmptyDir; e != nil && e.Medium == corev1.StorageMediumDefault {
@@ -40,12 +39,19 @@ func sizeLimits(p *podRecord, logDir string, volumePaths map[string]string) (out
 			}
 		}
 	}
+	byContainer := map[string][]string{}
+	for _, dir := range FilledDirs(files.root, files.logRoot, p.pod) {
+		byContainer[dir.Container] = append(byContainer[dir.Container], dir.Path)
+		all = append(all, dir.Path)
+	}
 	for _, spec := range everyContainer(p.pod) {
-		dirs := []string{beneath.Join(logDir, spec.Name)}
-		if c := p.state.containers[spec.Name]; c != nil && c.current.running() {
+		dirs := byContainer[spec.Name]
+		if c := p.state.containers[spec.Name]; c != nil && c.current != nil {
 			dirs = append(dirs, c.current.Upper)
+			if c.current.running() { // the pod's limit has no room for the init containers that have ended
+				all = append(all, c.current.Upper)
+			}
 		}
-		all = append(all, dirs...)
 		if limit := spec.Resources.Limits.StorageEphemeral(); limit.Sign() > 0 {
 			out = append(out, sizeLimit{dirs, limit.Value(), fmt.Sprintf("Container %s exceeded its local ephemeral storage limit %q. ",
 				spec.Name, limit)})

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/runtime"
 )
 
 // TestSizeLimit evicts a pod when the files in its emptyDir take too much space. Links and holes do not
@@ -77,5 +79,38 @@ func TestEvict(t *testing.T) {
 				t.Errorf("disrupted %v: it took %v; condition %v", disrupted, took, c)
 			}
 		})
+	}
+}
+
+func TestMountedFilesCountAsEphemeralStorage(t *testing.T) {
+	for _, name := range []string{"termination/a-0", "etc/hosts"} {
+		inBubble(t, func(b *bed) {
+			c := con("a", "serve")
+			c.TerminationMessagePath = corev1.TerminationMessagePathDefault
+			c.Resources.Limits = corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse("64Ki")}
+			p := podOf(corev1.RestartPolicyAlways, c)
+			w := b.run(p)
+			b.is(p, "Running Ready | a Running ready")
+			file := filepath.Join(w.files.dir, name)
+			if err := os.WriteFile(file, make([]byte, 70<<10), 0o600); err != nil {
+				t.Error(err)
+			}
+			time.Sleep(measureEvery + time.Second)
+			b.is(p, "Failed(Evicted) | a Completed/0")
+			if _, err := os.Stat(file); !errors.Is(err, os.ErrNotExist) {
+				t.Errorf("%s after the eviction: got %v, want it removed", name, err)
+			}
+		})
+	}
+}
+
+func TestEndedLayerCountsOnlyForItsContainer(t *testing.T) {
+	c := con("a", "serve")
+	c.Resources.Limits = corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse("64Ki")}
+	p := &podRecord{pod: podOf(corev1.RestartPolicyNever, c)}
+	p.state.containers = map[string]*container{"a": {current: &run{Container: runtime.Container{State: runtime.Exited, Upper: "/layer"}}}}
+	got := sizeLimits(p, newPodFiles("/pods", "/logs", p.pod), nil)
+	if !slices.Contains(got[0].dirs, "/layer") || slices.Contains(got[1].dirs, "/layer") {
+		t.Errorf("got the limits %v, want /layer only in the container's", got)
 	}
 }
