@@ -185,11 +185,10 @@ func ownedByNode(t corev1.PodConditionType) bool {
 // ReportPod stores the pod status that a node reports. It keeps the parts that
 // other components write: scheduling, disruption and readiness gates.
 func (d *Direct) ReportPod(ctx context.Context, namespace, name, uid string, status *corev1.PodStatus) error {
-	err := d.writePodStatus(ctx, namespace, name, uid, status, false)
+	err := d.writePodStatus(ctx, namespace, name, uid, status, "")
 	// The old status must not stay in place of a status that can never be stored: its address passes to another namespace's pod.
 	writeBrief := func(reason string) error {
-		brief := &corev1.PodStatus{Phase: status.Phase, QOSClass: status.QOSClass, Reason: reason}
-		return d.writePodStatus(ctx, namespace, name, uid, brief, true)
+		return d.writePodStatus(ctx, namespace, name, uid, status, reason)
 	}
 	switch {
 	case apierr.IsForeign(err):
@@ -204,7 +203,9 @@ func (d *Direct) ReportPod(ctx context.Context, namespace, name, uid string, sta
 	}
 }
 
-func (d *Direct) writePodStatus(ctx context.Context, namespace, name, uid string, status *corev1.PodStatus, brief bool) error {
+// writePodStatus stores a status. With a briefReason, it stores only that reason, the phase and what quotas need.
+func (d *Direct) writePodStatus(ctx context.Context, namespace, name, uid string, status *corev1.PodStatus, briefReason string) error {
+	brief := briefReason != ""
 	t := api.Target{Version: "v1", Resource: "pods", Namespace: namespace, Name: name, Subresource: "status"}
 	k, err := d.s.authorizedKind(d.user, t, "update")
 	if err != nil {
@@ -222,7 +223,15 @@ func (d *Direct) writePodStatus(ctx context.Context, namespace, name, uid string
 		}
 		was := *pod
 		pod.Status = *status.DeepCopy()
-		pod.Status.Conditions = mergePodConditions(was.Status.Conditions, status.Conditions)
+		if brief {
+			pod.Status = corev1.PodStatus{
+				Phase:     status.Phase,
+				QOSClass:  status.QOSClass,
+				Reason:    briefReason,
+				Resources: podspec.HeldTotal(pod),
+			}
+		}
+		pod.Status.Conditions = mergePodConditions(was.Status.Conditions, pod.Status.Conditions)
 		admission.RestoreOthers("pods/status", pod, &was)
 		return pod, nil, nil
 	}})

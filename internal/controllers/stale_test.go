@@ -11,9 +11,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
@@ -172,5 +174,41 @@ func TestInvalidStatusPreservesNoAddress(t *testing.T) {
 		is(t, "the report after the reboot is invalid", errors.Is(report(status), apierr.ErrInvalid), true)
 		is(t, "address after the reboot", stored().Status.PodIP, "")
 		is(t, "error of the repeated report", report(status), nil)
+	})
+}
+
+func TestPodWithoutRoomForItsStatusFreesNoQuota(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		node := c.register("n1")
+		pass(time.Second)
+		memory := func(amount string) corev1.ResourceRequirements {
+			list := corev1.ResourceList{corev1.ResourceMemory: resource.MustParse(amount)}
+			return corev1.ResourceRequirements{Requests: list, Limits: list}
+		}
+		stored := func() *corev1.Pod { return must(get[*corev1.Pod](c, "pods", "default", "web")) }
+		held := func() string {
+			requests, limits := podspec.Held(stored())
+			return fmt.Sprint(requests.Memory(), limits.Memory())
+		}
+		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}}
+		p.Spec.NodeName = "n1"
+		p.Spec.Containers = []corev1.Container{{Name: "c", Image: "web", Resources: memory("1Gi")}}
+		p.Spec.Containers[0].Args = []string{strings.Repeat("x", 1520000)}
+		must(c.admin.Create(t.Context(), p))
+
+		p = stored().DeepCopy()
+		p.Spec.Containers[0].Resources = memory("1Mi")
+		resize := api.Target{Version: "v1", Resource: "pods", Namespace: "default", Name: "web", Subresource: "resize"}
+		must(c.api.Update(t.Context(), api.User{Name: "admin", Groups: []string{"system:masters"}}, resize, p, api.WriteOptions{}))
+		is(t, "memory before any report", held(), "1Gi 1Gi")
+
+		for _, amount := range []string{"1Gi", "1Mi"} {
+			has := memory(amount)
+			status := &corev1.PodStatus{Phase: corev1.PodRunning, QOSClass: p.Status.QOSClass}
+			status.ContainerStatuses = []corev1.ContainerStatus{{Name: "c", Resources: &has, AllocatedResources: has.Requests}}
+			is(t, "error of the report", node.ReportPod(t.Context(), "default", "web", string(p.UID), status), nil)
+			is(t, "reason", stored().Status.Reason, "PodTooLarge")
+			is(t, "memory after a report", held(), amount+" "+amount)
+		}
 	})
 }

@@ -32,7 +32,37 @@ func Held(p *corev1.Pod) (requests, limits corev1.ResourceList) {
 	with.Status = p.Status
 	with.Status.Conditions = nil // the condition Infeasible may belong to an earlier resize
 	opts := helpers.PodResourcesOptions{UseStatusResources: true, InPlacePodLevelResourcesVerticalScalingEnabled: true}
-	return helpers.PodRequests(with, opts), helpers.PodLimits(with, opts)
+	requests = helpers.PodRequests(with, opts)
+	limits = helpers.PodLimits(with, opts)
+	if total := p.Status.Resources; total != nil && len(p.Status.ContainerStatuses) == 0 { // see HeldTotal
+		raiseResizable(requests, total.Requests)
+		raiseResizable(limits, total.Limits)
+	}
+	return requests, limits
+}
+
+// HeldTotal returns the CPU and memory of Held, without the overhead. In a status without containers, it is the value of
+// Resources that keeps a resize from freeing a quota before the node has applied it.
+func HeldTotal(p *corev1.Pod) *corev1.ResourceRequirements {
+	bare := *p
+	bare.Spec.Overhead = nil
+	requests, limits := Held(&bare)
+	total := &corev1.ResourceRequirements{Requests: corev1.ResourceList{}, Limits: corev1.ResourceList{}}
+	raiseResizable(total.Requests, requests)
+	raiseResizable(total.Limits, limits)
+	if len(total.Requests)+len(total.Limits) == 0 {
+		return nil
+	}
+	return total
+}
+
+// raiseResizable raises the CPU and the memory in list to their values in floor.
+func raiseResizable(list, floor corev1.ResourceList) {
+	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
+		if q := floor[name]; q.Cmp(list[name]) > 0 {
+			list[name] = q.DeepCopy()
+		}
+	}
 }
 
 // Limits returns a pod's effective limits, by the same rule as Requests. Overhead is added only to

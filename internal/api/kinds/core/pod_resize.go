@@ -34,6 +34,10 @@ func KeepForResize(obj, old *corev1.Pod) {
 	take(spec.InitContainers, obj.Spec.InitContainers)
 	spec.Resources = cmp.Or(obj.Spec.Resources, spec.Resources)
 	obj.Spec = *spec
+	mayRunUnreported := old.Spec.NodeName != "" && len(old.Status.ContainerStatuses) == 0
+	if mayRunUnreported && !podspec.SameResources(spec, &old.Spec) {
+		obj.Status.Resources = podspec.HeldTotal(old)
+	}
 }
 
 // ValidateResizeUpdate validates a write of /resize after KeepForResize: the CPU and memory
