@@ -394,6 +394,14 @@ func TestExampleConfinesATenant(t *testing.T) {
 	_, err = create(`affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution:
 		[{labelSelector: {}, namespaceSelector: {}, topologyKey: kubernetes.io/hostname}]}}`)
 	wantsForbidden(t, err, "no-affinity-to-others")
+
+	c.must(c.create("nodes", "", `{metadata: {name: n1}, status: {addresses: [{type: InternalIP, address: 192.0.2.1}]}}`))
+	_, err = c.create("services", "demo", `{metadata: {name: a}, spec: {externalIPs: [192.0.2.1], ports: [{port: 80}]}}`)
+	wantsForbidden(t, err, "services.nodeports")
+	service := c.must(c.create("services", "demo", `{metadata: {name: b}, spec: {ports: [{port: 80}]}}`)).(*corev1.Service)
+	service.Spec.ExternalIPs = []string{"192.0.2.1"}
+	_, err = c.update("services", service, "")
+	wantsForbidden(t, err, "services.nodeports")
 }
 
 // wantsForbidden fails unless err is a refusal whose message contains a text.

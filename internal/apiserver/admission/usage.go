@@ -123,6 +123,10 @@ func serviceUsage(s *corev1.Service) corev1.ResourceList {
 	default:
 		ports = 0
 	}
+	// Unlike in Kubernetes, external IPs count: at a node's address they take its ports, also a host port whose pod is being replaced.
+	if len(s.Spec.ExternalIPs) > 0 {
+		ports = len(s.Spec.Ports)
+	}
 	used[corev1.ResourceServicesNodePorts] = number(int64(ports))
 	return used
 }
