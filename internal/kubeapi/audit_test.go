@@ -101,6 +101,10 @@ func TestAudit(t *testing.T) {
 		t.Fatal("get of a missing object succeeded")
 	}
 	log.has(t, `"verb":"get"`, `"name":"none"`, `"code":404`, `"reason":"NotFound"`)
+	if client.CoreV1().RESTClient().Get().Resource("pods").Param("timeout", "x").Do(t.Context()).Error() == nil {
+		t.Fatal("a request with an invalid timeout succeeded")
+	}
+	log.has(t, `timeout=x`, `"username":"kubernetes-admin"`, `"code":400`)
 	if _, err := client.CoreV1().Secrets("demo").Create(t.Context(),
 		&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "s"}, StringData: map[string]string{"k": "hush"}},
 		metav1.CreateOptions{}); err != nil {

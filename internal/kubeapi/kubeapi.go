@@ -164,6 +164,8 @@ type call struct {
 	long bool
 	// sent is the body of a write request.
 	sent []byte
+	// badTimeout is the error of an invalid parameter timeout. It is returned once the request has its audit entry.
+	badTimeout error
 	// entry is the request's audit entry.
 	entry *audit.Entry
 	began time.Time
@@ -224,7 +226,7 @@ func (s *Server) serve(c *call) error {
 	}
 	c.user, err = s.cfg.User(c.r)
 	s.record(c)
-	if err != nil {
+	if err := cmp.Or(c.badTimeout, err); err != nil {
 		return err
 	}
 	if len(c.r.RequestURI) > authz.MaxWithoutRole && s.cfg.HasRole != nil && !s.cfg.HasRole(c.user) {
@@ -324,7 +326,7 @@ func (s *Server) deadline(c *call) (context.Context, context.CancelFunc, error) 
 	if asked := c.r.URL.Query().Get("timeout"); asked != "" {
 		d, err := time.ParseDuration(asked)
 		if err != nil {
-			return nil, nil, apierr.BadRequest("invalid timeout specified in the request URL - %w", err)
+			c.badTimeout = apierr.BadRequest("invalid timeout specified in the request URL - %w", err)
 		}
 		if d > 0 { // slightly shorter, so that the client still receives the reason
 			limit = min(limit, d-min(d/10, time.Second))
