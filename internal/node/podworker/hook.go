@@ -142,6 +142,9 @@ func command(
 	}
 }
 
+// errNoAddress refuses a hook or probe with an empty host, which would reach the node's loopback address.
+var errNoAddress = errors.New("the pod has no address")
+
 // httpTarget returns the request of a hook or probe; host is the default host.
 func httpTarget(h *corev1.HTTPGetAction, spec *corev1.Container, host, agent string) (probes.HTTP, error) {
 	port, err := portOf(spec, h.Port)
@@ -157,6 +160,9 @@ func httpTarget(h *corev1.HTTPGetAction, spec *corev1.Container, host, agent str
 		Agent:  agent,
 	}
 	out.Host = cmp.Or(out.Host, host)
+	if out.Host == "" {
+		return probes.HTTP{}, errNoAddress
+	}
 	if h.Scheme == corev1.URISchemeHTTPS {
 		out.Scheme = "https"
 	}

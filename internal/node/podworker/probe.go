@@ -121,11 +121,14 @@ func (r *prober) check(p *podRecord, spec *corev1.Container, c *container, probe
 	broken := func(err error) probes.Check {
 		return func(context.Context) (probes.Result, string) { return probes.Unknown, err.Error() }
 	}
-	address := func(host string, port int) string {
+	connect := func(host string, port int, check func(address string) probes.Check) probes.Check {
 		if host == "" {
 			host = p.address()
 		}
-		return net.JoinHostPort(host, strconv.Itoa(port))
+		if host == "" {
+			return broken(errNoAddress)
+		}
+		return check(net.JoinHostPort(host, strconv.Itoa(port)))
 	}
 	switch {
 	case probe.Exec != nil:
@@ -141,7 +144,7 @@ func (r *prober) check(p *podRecord, spec *corev1.Container, c *container, probe
 		if err != nil {
 			return broken(err)
 		}
-		return probes.TCP(address(probe.TCPSocket.Host, port))
+		return connect(probe.TCPSocket.Host, port, probes.TCP)
 	case probe.GRPC != nil:
 		port, err := portOf(spec, intstr.FromInt32(probe.GRPC.Port))
 		if err != nil {
@@ -151,7 +154,7 @@ func (r *prober) check(p *podRecord, spec *corev1.Container, c *container, probe
 		if probe.GRPC.Service != nil {
 			service = *probe.GRPC.Service
 		}
-		return probes.GRPC(address("", port), service, probeAgent)
+		return connect("", port, func(address string) probes.Check { return probes.GRPC(address, service, probeAgent) })
 	}
 	return broken(fmt.Errorf("a probe without exec, httpGet, tcpSocket or grpc"))
 }
