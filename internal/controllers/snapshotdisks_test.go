@@ -29,6 +29,7 @@ type snapshotDisks struct {
 	// refusal fails calls before their effect, and lostAnswer afterwards. delay is how long snapshots and copies take.
 	refusal, lostAnswer error
 	delay               time.Duration
+	deleteDelay         time.Duration
 	// takes counts the requests for snapshots, and calls all requests.
 	takes, calls int
 }
@@ -116,6 +117,9 @@ func (n snapshotDisk) TakeSnapshot(
 func (n snapshotDisk) DeleteSnapshot(
 	_ context.Context, r *internalv1.DeleteSnapshotRequest, _ ...grpc.CallOption,
 ) (*internalv1.DeleteSnapshotResponse, error) {
+	var delay time.Duration
+	n.disks.locked(func() { delay = n.disks.deleteDelay })
+	time.Sleep(delay)
 	return &internalv1.DeleteSnapshotResponse{}, n.call(func(d *snapshotDisks) error {
 		delete(d.snapshots, n.node+"/"+r.GetHandle())
 		return nil

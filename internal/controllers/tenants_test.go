@@ -136,3 +136,20 @@ containers: [{name: c, image: i}], volumes: [{name: data, persistentVolumeClaim:
 		})
 	}
 }
+
+func TestDeletionsOfSnapshotsTakeTheirNamespacesShare(t *testing.T) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
+		const count, share = 8, 4
+		for i := range count {
+			w.take(fmt.Sprint("s", i), "")
+		}
+		w.disks.locked(func() { w.disks.deleteDelay = time.Minute })
+		for i := range count {
+			w.delete(snapshots.Resource, "default", fmt.Sprint("s", i))
+		}
+		pass(90 * time.Second)
+		is(t, "contents after the first deletions", len(w.contents()), count-share)
+		pass(time.Hour)
+		w.wantObjects(0, 0)
+	})
+}

@@ -111,7 +111,7 @@ func (c *controller) finalize(ctx context.Context, s *store.Snapshot, content *s
 		}
 		needs := func(other *snapshots.Content) bool { return other.DeletionTimestamp == nil || !deletesData(other) }
 		if !slices.ContainsFunc(others[at.ID], needs) {
-			if err := c.deleteData(ctx, s, at); err != nil {
+			if err := c.deleteData(ctx, s, content, at); err != nil {
 				if !errors.Is(err, errWaiting) {
 					c.notify(content, corev1.EventTypeWarning, "SnapshotDeleteFailed", messages.Shorten(err.Error(), maxProblem))
 				}
@@ -123,15 +123,20 @@ func (c *controller) finalize(ctx context.Context, s *store.Snapshot, content *s
 }
 
 // deleteData removes a snapshot from its node. If the node has left the cluster and joins again, the audit finds the data.
-func (c *controller) deleteData(ctx context.Context, s *store.Snapshot, at snapshots.Place) error {
+func (c *controller) deleteData(ctx context.Context, s *store.Snapshot, content *snapshots.Content, at snapshots.Place) error {
 	if !reconcile.NodeExists(s, at.Node) {
 		return nil
 	}
-	release, err := c.byNode.acquire(at.Node, maxPerNode)
+	releaseNamespace, err := c.byNamespace.acquire(content.Spec.VolumeSnapshotRef.Namespace, maxPerNamespace)
 	if err != nil {
 		return err
 	}
-	defer release()
+	defer releaseNamespace()
+	releaseNode, err := c.byNode.acquire(at.Node, maxPerNode)
+	if err != nil {
+		return err
+	}
+	defer releaseNode()
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if err := c.disk(at.Node).DeleteSnapshot(ctx, at.ID); err != nil {

@@ -89,7 +89,7 @@ func (c *controller) take(ctx context.Context, s *store.Snapshot, content *snaps
 		// The volume has moved since the last attempt. After a failover, the former node may stay away: the audit finds its data.
 		mayStayAway := claims.Replicated(v) && !nodeReady(s, former.Node)
 		if placed && !mayStayAway {
-			if err := c.deleteData(ctx, s, former); err != nil {
+			if err := c.deleteData(ctx, s, content, former); err != nil {
 				return err
 			}
 		}
