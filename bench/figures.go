@@ -13,6 +13,7 @@ type unit func(value float64) string
 
 func inSeconds(v float64) string    { return duration(time.Duration(v * float64(time.Second))) }
 func inBytes(v float64) string      { return mebi(int64(v)) }
+func asNumber(v float64) string     { return fmt.Sprintf("%.1f", v) }
 func asRate(v float64) string       { return perSecond(1 / v) }
 func asThroughput(v float64) string { return fmt.Sprintf("%.0f MiB/s", 1/v) }
 

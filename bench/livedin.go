@@ -152,11 +152,20 @@ func (s *system) installApp(ctx context.Context, name string, exec bool) {
 
 // bytesWritten syncs the host's disk, and returns how much the block device has received, including the journal.
 func (s *system) bytesWritten(ctx context.Context) float64 {
-	out := s.exec(ctx, "sh", "-ec", `sync -f /var; awk '{ print $7 }' /sys/dev/block/$(mountpoint -d /var)/stat`)
-	var sectors float64
-	_, err := fmt.Sscan(out, &sectors)
+	s.exec(ctx, "sync", "-f", "/var")
+	return 512 * s.diskCounter(ctx, writtenSectors)
+}
+
+// The columns of a block device's statistics; see Linux's Documentation/block/stat.rst.
+const (
+	writtenSectors = 7
+	flushes        = 16
+)
+
+func (s *system) diskCounter(ctx context.Context, column int) (count float64) {
+	_, err := fmt.Sscan(s.shell(ctx, fmt.Sprintf("awk '{ print $%d }' /sys/dev/block/$(mountpoint -d /var)/stat", column)), &count)
 	s.check(err)
-	return sectors * 512
+	return count
 }
 
 // coldGet runs the system's own kubectl, which has to discover the API first.

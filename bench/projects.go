@@ -122,9 +122,18 @@ func (p *pair) measureLoads(ctx context.Context) {
 			s.recordRate(figure, u, goal, s.shell(ctx, inDatabase+text))
 		}
 	}
+	withSync := func(verb string, goal float64) step {
+		const writes = 500 // as in load.c
+		return step{name: verb, rounds: p.many, measure: func(s *system, ctx context.Context, round int) {
+			before := s.diskCounter(ctx, flushes)
+			load("volume: "+verb+"s with sync", asRate, goal, "/load "+verb+" /data/log")(s, ctx, round)
+			s.record("volume: disk flushes for each "+verb, asNumber, (s.diskCounter(ctx, flushes)-before)/writes, 0)
+		}}
+	}
 	const pgbench = "/postgres/pgbench --client 4 --transactions 250 | sed -n 's/^tps = //p'"
 	p.run(ctx,
-		step{name: "append", rounds: p.many, measure: load("volume: appends with sync", asRate, 0.95, "/load append /data/log")},
+		withSync("append", 0.95),
+		withSync("overwrite", 0),
 		step{name: "write", rounds: p.many, measure: load("volume: sequential writes", asThroughput, 0.95, "/load write /data/file")},
 		step{name: "pgbench", rounds: p.many, measure: load("volume: pgbench, 4 clients", asRate, 0.95, pgbench)},
 		step{name: "stream", rounds: p.many, measure: load("a stream between two services", asThroughput, 1, "/load fetch web")},

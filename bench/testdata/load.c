@@ -1,5 +1,6 @@
 // The loads on volumes and on the network beside Docker. Each prints its rate.
 //   load append FILE   append 500 blocks of 4 KiB, each followed by fdatasync; appends a second
+//   load overwrite FILE  the same from the start of the file, as a database writes its log
 //   load write FILE    write 128 MiB to a new file, followed by fdatasync; MiB a second
 //   load fetch HOST    read /large from port 80; MiB a second
 #include <err.h>
@@ -48,9 +49,11 @@ static double fetch(const char *host) {
 int main(int argc, char **argv) {
 	if (argc == 3 && !strcmp(argv[1], "append"))
 		return printf("%f\n", store(argv[2], O_APPEND, 500, 4096, 1)) < 0;
+	if (argc == 3 && !strcmp(argv[1], "overwrite"))
+		return printf("%f\n", store(argv[2], 0, 500, 4096, 1)) < 0;
 	if (argc == 3 && !strcmp(argv[1], "write"))
 		return printf("%f\n", store(argv[2], O_TRUNC, 128, sizeof buffer, 128)) < 0;
 	if (argc == 3 && !strcmp(argv[1], "fetch"))
 		return printf("%f\n", fetch(argv[2])) < 0;
-	errx(2, "usage: load append|write|fetch TARGET");
+	errx(2, "usage: load append|overwrite|write|fetch TARGET");
 }
