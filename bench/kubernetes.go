@@ -14,7 +14,11 @@ func (b *bench) kubernetes(ctx context.Context) error {
 		}
 	}
 	n := b.counts()
-	images, err := b.newRegistry(ctx, n.layers, warmUps+n.few)
+	pulls := 0
+	if b.steps.MatchString("pull") { // each image takes seconds to make
+		pulls = n.warmUps(n.few) + n.few
+	}
+	images, err := b.newRegistry(ctx, n.layers, pulls)
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -324,8 +325,12 @@ func (p *pair) measureAPI(ctx context.Context) {
 			s.took(fmt.Sprintf("list %d ConfigMaps, %s", p.maps, format), time.Since(began), goal)
 		}}
 	}
+	steps := []step{list("JSON", "application/json", 3), list("protobuf", protobufMedia, 0), rate("get", 0, get), rate("create", 4, create)}
+	if !slices.ContainsFunc(steps, func(st step) bool { return p.selected.MatchString(st.name) }) {
+		return
+	}
 	for _, s := range p.systems {
 		parallel(p.maps, mapClients, func(client, i int) { create(s, ctx, client, i) })
 	}
-	p.run(ctx, list("JSON", "application/json", 3), list("protobuf", protobufMedia, 0), rate("get", 0, get), rate("create", 4, create))
+	p.run(ctx, steps...)
 }

@@ -28,8 +28,14 @@ type step struct {
 	prepare, measure, undo action
 }
 
-// warmUps is the number of rounds before those that count. The last warm-up counts the system calls, which slows them down.
-const warmUps = 2
+// warmUps returns the number of rounds before those that count. The last warm-up counts the system calls, which slows them down.
+// In a long step, the work of a first time hardly changes that count.
+func (c counts) warmUps(rounds int) int {
+	if rounds <= c.few {
+		return 1
+	}
+	return 2
+}
 
 // inTurns runs rounds of an action, if its name is selected.
 func (p *pair) inTurns(ctx context.Context, name string, rounds int, a action) {
@@ -48,6 +54,7 @@ func (p *pair) inTurns(ctx context.Context, name string, rounds int, a action) {
 func (p *pair) run(ctx context.Context, steps ...step) {
 	for _, st := range steps {
 		first := len(p.systems[0].figures)
+		warmUps := p.warmUps(st.rounds)
 		p.inTurns(ctx, st.name, warmUps+st.rounds, func(s *system, ctx context.Context, round int) {
 			s.perform(ctx, st.prepare, round)
 			var calls int64
