@@ -100,7 +100,7 @@ func run(ctx context.Context) (err error) {
 	flag.StringVar(&b.against, "against", "", "absolute path of another build's bin, which replaces Docker or Kubernetes as the peer")
 	flag.StringVar(&b.scene, "scene", "", "measure only this scene of a comparison")
 	flag.TextVar(b.steps, "steps", b.steps, "measure only the steps of a comparison that match this regular expression")
-	flag.DurationVar(&b.idle, "idle", time.Minute, "how long the lived-in cluster is idle in each round")
+	flag.DurationVar(&b.idle, "idle", 30*time.Second, "how long the lived-in cluster is idle in each round")
 	flag.DurationVar(&b.length, "length", time.Hour, "duration of the part endurance without -quick, such as 10m")
 	flag.StringVar(&b.profiles, "profiles", "", "absolute path of a directory for the daemons' profiles at the end of the part endurance")
 	flag.Func("nodes", "numbers of simulated nodes, separated by commas; default 100,300,1000", numbers(&b.nodes))

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/testbed"
+	"github.com/wherry-project/wherry/internal/testkit/paired"
 )
 
 const (
@@ -33,7 +35,11 @@ func (b *bench) pods(ctx context.Context) error {
 			"CPU a pod: processor time of its start, of those at once. Nothing is removed meanwhile.", oneByOne, atOnce),
 		head: []string{"", "one by one p50", "p99", "at once", "p50", "p99", "CPU a pod", "goal"},
 	}
-	floor, err := b.floor(ctx, t)
+	floor, err := b.buildFloor(ctx)
+	if err != nil {
+		return err
+	}
+	err = b.floor(ctx, floor, t)
 	ways := &table{
 		title: "Where a pod's time goes",
 		about: "The same pods, one by one, as the watch saw them: p50 (p99) since the create was sent.",
@@ -58,10 +64,9 @@ func (b *bench) pods(ctx context.Context) error {
 			goal(alone.at(50) <= 60*time.Millisecond, "p50 ≤ 60 ms")+", "+goal(alone.at(99) <= 200*time.Millisecond,
 				"p99 ≤ 200 ms")+", "+goal(rate >= 40, "≥ 40 pods/s"))
 		if size[1] == 1 {
-			overFloor := alone.at(50).Seconds() / floor.Seconds()
 			crowded := running(r.crowded).at(50).Seconds() / alone[:compared].at(50).Seconds()
-			t.note("With one node, p50 ÷ the floor's is %.2f, %s. The start of the %dth pod ÷ the first's is %.2f (p50 of %d each), %s.",
-				overFloor, goal(overFloor <= 1.3, "≤ 1.3"), crowd, crowded, compared, goal(crowded <= 1.05, "≤ 1.05"))
+			t.note("With one node, the start of the %dth pod ÷ the first's is %.2f (p50 of %d each), %s.",
+				crowd, crowded, compared, goal(crowded <= 1.05, "≤ 1.05"))
 		}
 		var created, bound samples
 		for _, p := range r.single {
@@ -71,12 +76,57 @@ func (b *bench) pods(ctx context.Context) error {
 		both := func(s samples) string { return fmt.Sprintf("%s (%s)", s.p50(), s.p99()) }
 		ways.add(name, both(created), both(bound), both(alone))
 	}
-	b.out.show(t)
-	b.out.show(ways)
 	for _, size := range sizes {
 		err = errors.Join(err, b.beds[size].clearPods(ctx))
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	ratio, err := b.overFloor(ctx, floor, b.beds[[2]int{1, 1}])
+	if err != nil {
+		return err
+	}
+	t.note("Taking turns with the floor on one node, Wherry ÷ floor is %v, %s.", ratio, goal(ratio.Middle <= 1.4, "≤ 1.4"))
+	b.out.show(t)
+	b.out.show(ways)
+	return nil
+}
+
+// overFloor divides the time of a pod's start by the floor's. A round's value is the median of a few pods.
+func (b *bench) overFloor(ctx context.Context, floor string, d *bed) (paired.Ratio, error) {
+	const rounds, pods = 20, 5
+	w, err := d.watchPods(ctx)
+	if err != nil {
+		return paired.Ratio{}, err
+	}
+	defer w.stop()
+	turns := []func(round int) (samples, error){
+		func(round int) (all samples, _ error) {
+			for _, name := range podNames(fmt.Sprint("turn", round, "-"), pods) {
+				p, err := w.start(ctx, name, "")
+				if err != nil {
+					return nil, err
+				}
+				all = append(all, p.running)
+			}
+			return all, nil
+		},
+		func(int) (samples, error) {
+			r, err := b.runFloor(ctx, floor, floorRun{name: "in turns", pods: pods, parallel: 1})
+			return durations(r.Total), err
+		},
+	}
+	medians := make([][]float64, len(turns))
+	for round := range rounds {
+		for _, i := range paired.Order(round, len(turns)) {
+			times, err := turns[i](round)
+			if err := cmp.Or(err, pause(ctx, 300*time.Millisecond)); err != nil { // the kernel removes namespaces in the background
+				return paired.Ratio{}, err
+			}
+			medians[i] = append(medians[i], times.at(50).Seconds())
+		}
+	}
+	return paired.Divide(medians[0], medians[1]), w.clear(ctx)
 }
 
 // clearPods deletes all pods of the namespace.
@@ -98,12 +148,8 @@ func (d *bed) clearPods(ctx context.Context) error {
 	return w.clear(ctx)
 }
 
-// floor adds rows for the time that the kernel and libcontainer take without Wherry, and returns the first row's p50.
-func (b *bench) floor(ctx context.Context, t *table) (p50 time.Duration, _ error) {
-	program, err := b.buildFloor(ctx)
-	if err != nil {
-		return 0, err
-	}
+// floor adds rows for the time that the kernel and libcontainer take without Wherry.
+func (b *bench) floor(ctx context.Context, program string, t *table) error {
 	runs := []floorRun{
 		{name: "floor: namespace, veth, address, overlay, libcontainer in one process"},
 		{name: "the same with the default seccomp profile, built each time", seccomp: true},
@@ -118,25 +164,24 @@ func (b *bench) floor(ctx context.Context, t *table) (p50 time.Duration, _ error
 		f.parallel = 1
 		single, err := b.runFloor(ctx, program, f)
 		if err != nil {
-			return 0, err
+			return err
 		}
 		f.pods = atOnce
 		f.parallel = 4
 		many, err := b.runFloor(ctx, program, f)
 		if err != nil {
-			return 0, err
+			return err
 		}
 		alone := durations(single.Total)
 		all := durations(many.Total)
 		t.add(f.name, alone.p50(), alone.p99(), perSecond(float64(atOnce)/many.Wall*1000)+" (4 at a time)", all.p50(),
 			all.p99(), millis(time.Duration(many.CPU/atOnce*float64(time.Millisecond))), "")
 		if f.runc == "" && !f.seccomp {
-			p50 = alone.at(50)
 			t.note("The floor's parts, p50: network %s, overlay %s, container %s.",
 				durations(single.Network).p50(), durations(single.Mount).p50(), durations(single.Container).p50())
 		}
 	}
-	return p50, nil
+	return nil
 }
 
 // podTime records the times of one pod's state changes, relative to the create request.
