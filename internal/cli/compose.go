@@ -33,6 +33,8 @@ type composeCommands struct {
 	*session
 	address string // --grpc-address
 	files   project.Options
+	// callsGRPC means that the command is sure to need that connection too, so that open need not wait for the first call.
+	callsGRPC bool
 }
 
 func composeCommand(s *session) *cobra.Command {
@@ -89,6 +91,7 @@ func (c *composeCommands) withFile(
 	services func(args []string) []string, f func(context.Context, *deploy.Project, *project.Project, []string) error,
 ) func(*cobra.Command, []string) error {
 	return run(func(ctx context.Context, args []string) error {
+		c.callsGRPC = true // for the images
 		var file *project.Project
 		load := func() (name string, err error) {
 			if file, err = c.load(ctx, services(args)); err != nil {
@@ -153,7 +156,9 @@ func (c *composeCommands) open(ctx context.Context, load func() (name string, er
 		return cmp.Or(loading.Wait(), err)
 	}
 	defer conn.Close()
-	conn.Connect()
+	if c.callsGRPC {
+		conn.Connect()
+	}
 	config, err := c.projectConfig(dialing, conn)
 	if err := cmp.Or(loading.Wait(), err); err != nil {
 		return err

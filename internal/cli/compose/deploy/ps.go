@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
@@ -39,28 +38,28 @@ type Container struct {
 
 // Containers lists the containers of the named services, or of all services, by name.
 func (p *Project) Containers(ctx context.Context, services []string) ([]Container, error) {
-	var g errgroup.Group
-	entrances := p.store.readEntrances(ctx, &g)
-	s, err := p.store.readWorkloads(ctx)
-	if err := cmp.Or(err, g.Wait()); err != nil {
+	s, err := p.store.readWithEntrances(ctx)
+	if err != nil {
 		return nil, err
 	}
-	rows := filter.Slice(p.describeAll(s.workloads, s.pods, entrances), func(c Container) bool {
-		return len(services) == 0 || slices.Contains(services, c.Service)
-	})
+	rows, err := p.describeAll(s, services)
 	for i, row := range rows {
 		rows[i].Status += p.watcher.lostNote(ctx, row.pod)
 	}
-	return rows, nil
+	return rows, err
 }
 
-// describeAll returns the containers of workloads and of `run`, by name.
-func (p *Project) describeAll(workloads []*workload, pods []*corev1.Pod, entrances *entrances) []Container {
+// describeAll is Containers for a state that has been read.
+func (p *Project) describeAll(s *state, services []string) ([]Container, error) {
+	entrances, err := s.entrances()
+	if err != nil {
+		return nil, err
+	}
 	balanced := p.loadBalancers(entrances.services)
 	var rows []Container
-	for _, w := range workloads {
+	for _, w := range s.workloads {
 		for i, service := range w.Services {
-			all := instances(w, service, pods)
+			all := instances(w, service, s.pods)
 			for _, c := range all {
 				row := p.describe(c, time.Now())
 				if ports := balanced[w.GetName()]; len(ports) > 0 && i == 0 && row.State == "running" {
@@ -76,11 +75,11 @@ func (p *Project) describeAll(workloads []*workload, pods []*corev1.Pod, entranc
 			}
 		}
 	}
-	for _, pod := range filter.Slice(pods, p.scope.isOneOff) {
+	for _, pod := range filter.Slice(s.pods, p.scope.isOneOff) {
 		rows = append(rows, p.describe(p.scope.oneOffInstance(pod), time.Now()))
 	}
 	slices.SortFunc(rows, func(a, b Container) int { return cmp.Compare(a.Name, b.Name) })
-	return rows
+	return filter.Slice(rows, func(c Container) bool { return len(services) == 0 || slices.Contains(services, c.Service) }), nil
 }
 
 func (p *Project) describeWithoutPod(w *workload, s service) Container {

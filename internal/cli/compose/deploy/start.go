@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -44,8 +45,9 @@ type starter struct {
 	finished map[*workload]bool
 	grace    *int64
 
-	conditions sync.Map // from a dependency's service and condition to a function that waits for it once
-	runs       sync.Map // from the ID of a container's run to the time at which it was first seen
+	waited     atomic.Bool // a workload was written, or its pods in before did not meet a condition
+	conditions sync.Map    // from a dependency's service and condition to a function that waits for it once
+	runs       sync.Map    // from the ID of a container's run to the time at which it was first seen
 }
 
 func (s *starter) run(ctx context.Context) error {
@@ -185,6 +187,7 @@ func (s *starter) await(ctx context.Context, w *workload, of service, condition 
 			return nil
 		}
 	}
+	s.waited.Store(true)
 	err := s.watcher.of(w).watch(ctx, check)
 	if err != nil && culprit != nil {
 		return fmt.Errorf("%w%s%s", err, s.logs.checkOutput(ctx, *culprit), s.logs.tail(ctx, *culprit))

@@ -50,7 +50,10 @@ func convert(from, to any) error {
 	if err != nil {
 		return err
 	}
-	return kubejson.Unmarshal(text, to)
+	if fields, ok := to.(*map[string]any); ok {
+		return kubejson.Unmarshal(text, fields) // keeps integers, but would analyze each Go type a second time
+	}
+	return json.Unmarshal(text, to)
 }
 
 type key struct{ kind, namespace, name string }

@@ -152,6 +152,7 @@ func (p *stateStore) list(ctx context.Context, s *state, kind string) error {
 	for _, fields := range list.Items {
 		o := &object{Object: fields}
 		o.SetGroupVersionKind(resource.GroupVersion().WithKind(kind))
+		o.SetManagedFields(nil) // they are most of a small object
 		s.objects[keyOf(o)] = o
 	}
 	return nil

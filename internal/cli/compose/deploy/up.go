@@ -114,8 +114,11 @@ func (p *Project) Up(ctx context.Context, file *project.Project, o UpOptions) ([
 		return nil, err
 	}
 	pl.backups.report(ctx, slices.Concat(pl.changes.wanted, pl.changes.retained))
-	p.printOutcome(ctx, slices.Concat(pl.changes.wanted, pl.services.existing))
-	return append(pl.services.selected(), serviceNames(pl.services.existing)...), nil
+	started := append(pl.services.selected(), serviceNames(pl.services.existing)...)
+	if len(started) > 0 {
+		pl.rollout.printOutcome(ctx, started)
+	}
+	return started, nil
 }
 
 // complete gets the images, checks everything, and shows the user what is about to happen.
@@ -180,6 +183,9 @@ type rollout struct {
 	changes  *objectPlan
 	data     *dataPlan
 	update   *updatePlan
+
+	// unchanged means that there was nothing to write or to wait for, so that the state is still that of the cluster.
+	unchanged bool
 }
 
 // carryOut changes the cluster. After each step, the cluster is in a state from which a new plan continues.
@@ -399,6 +405,7 @@ func (p *rollout) start(ctx context.Context) error {
 	if err == nil && p.options.Wait {
 		err = s.awaitHealthy(ctx)
 	}
+	p.unchanged = !s.waited.Load() && !slices.ContainsFunc(p.changes.support, p.changes.differs)
 	if err != nil && ctx.Err() != nil {
 		return p.update.withLogs(ctx, context.Cause(ctx))
 	}

@@ -3,11 +3,12 @@ package deploy
 import (
 	"cmp"
 	"context"
+	"errors"
+	"maps"
 	"slices"
 
-	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/wherry-project/wherry/internal/api/sites"
 )
@@ -18,24 +19,27 @@ type entrances struct {
 	hosts    sites.ByService
 }
 
-// readEntrances returns entrances that are complete when g has succeeded.
-func (p *stateStore) readEntrances(ctx context.Context, g *errgroup.Group) *entrances {
-	e := &entrances{}
-	g.Go(func() error {
-		list, err := p.kube.CoreV1().Services(p.scope.namespace).List(ctx, metav1.ListOptions{})
-		if err == nil {
-			e.services = list.Items
+// readWithEntrances is readWorkloads with the objects for state.entrances.
+func (p *stateStore) readWithEntrances(ctx context.Context) (*state, error) {
+	return p.read(ctx, deploymentKind, jobKind, serviceKind, ingressKind)
+}
+
+func (s *state) entrances() (entrances, error) {
+	var e entrances
+	var ingresses []networkingv1.Ingress
+	err := errors.Join(convert(s.ofKind(serviceKind), &e.services), convert(s.ofKind(ingressKind), &ingresses))
+	e.hosts = sites.OfIngresses(ingresses)
+	return e, err
+}
+
+// ofKind returns the fields of objects, sorted by name.
+func (s *state) ofKind(kind string) (all []map[string]any) {
+	for _, k := range slices.SortedFunc(maps.Keys(s.objects), func(a, b key) int { return cmp.Compare(a.name, b.name) }) {
+		if k.kind == kind {
+			all = append(all, s.objects[k].Object)
 		}
-		return err
-	})
-	g.Go(func() error {
-		list, err := p.kube.NetworkingV1().Ingresses(p.scope.namespace).List(ctx, metav1.ListOptions{})
-		if err == nil {
-			e.hosts = sites.OfIngresses(list.Items)
-		}
-		return err
-	})
-	return e
+	}
+	return all
 }
 
 // urls returns where a browser reaches a pod.
@@ -48,17 +52,25 @@ func (e entrances) urls(pod *corev1.Pod) (urls []string) {
 	return urls
 }
 
-// printOutcome prints the URLs of workloads that Up has started, and warns of the containers that have crashed already.
-func (p *Project) printOutcome(ctx context.Context, started []*workload) {
-	var g errgroup.Group
-	entrances := p.store.readEntrances(ctx, &g)
-	pods, err := p.store.readPods(ctx)
-	if err := cmp.Or(err, g.Wait()); err != nil {
+// outcome returns the containers of the services that the rollout has started.
+func (p *rollout) outcome(ctx context.Context, services []string) (_ []Container, err error) {
+	now := p.state
+	if !p.unchanged {
+		if now, err = p.store.readWithEntrances(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return p.describeAll(now, services)
+}
+
+// printOutcome prints the URLs of the started services, and warns of the containers that have crashed already.
+func (p *rollout) printOutcome(ctx context.Context, services []string) {
+	rows, err := p.outcome(ctx, services)
+	if err != nil {
 		p.out.warn("the services have started, but their URLs are unknown: %v", err)
-		return
 	}
 	var printed []string
-	for _, row := range p.describeAll(started, pods, entrances) {
+	for _, row := range rows {
 		if row.State == "restarting" {
 			p.out.warn("container %s has exited (%d), and is restarted: see `wherry compose logs %s`", row.Name, row.ExitCode, row.Service)
 		}

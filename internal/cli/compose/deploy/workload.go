@@ -88,7 +88,7 @@ func parseWorkload(o *object) (*workload, error) {
 			Conditions []batchv1.JobCondition `json:"conditions"`
 		} `json:"status"`
 	}
-	if err := convert(map[string]any{"spec": o.Object["spec"], "status": o.Object["status"]}, &fields); err != nil {
+	if err := convert(o.Object, &fields); err != nil {
 		return nil, err
 	}
 	w := &workload{

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"maps"
 	"os"
@@ -60,7 +61,7 @@ func lastValidation(dir string, options *cli.ProjectOptions) *validation {
 // digest hashes all that the validation depends on: the schema, the files, and each variable whose name occurs in a file.
 func (v *validation) digest() (string, error) {
 	hash := sha256.New()
-	fmt.Fprintln(hash, schema.Schema, string(v.identity))
+	fmt.Fprintln(hash, crc32.ChecksumIEEE([]byte(schema.Schema)), string(v.identity))
 	names := slices.Sorted(maps.Keys(v.variables))
 	for _, file := range v.Files {
 		text, err := readRegular(file)
