@@ -25,7 +25,8 @@ import (
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 	"k8s.io/kubectl/pkg/util/templates"
 
-	_ "github.com/wherry-project/wherry/internal/cli/startup" // acts before main
+	_ "github.com/wherry-project/wherry/internal/cli/startup" // both act before main
+	_ "github.com/wherry-project/wherry/internal/cli/startup/composeinit"
 )
 
 // AdminKubeconfig is the kubeconfig that every controld writes and renews. It is used if no other kubeconfig

@@ -2,9 +2,10 @@ package podspec
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 )
 
 // DNSAliases lists further names by which the pods of a Service's namespace find the Service.
@@ -20,7 +21,7 @@ const (
 	maxAliasLabels = 5
 )
 
-var aliasLabel = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_-]{0,62}$`)
+var aliasLabel = lazyregexp.New(`^[A-Za-z0-9_][A-Za-z0-9_-]{0,62}$`)
 
 // ParseDNSAliases returns the names in a value of the annotation DNSAliases. It returns an error unless all are valid.
 func ParseDNSAliases(value string) ([]string, error) {
@@ -47,7 +48,7 @@ func CheckDNSAlias(name string) error {
 	}
 	labels := strings.Split(strings.ToLower(name), ".")
 	switch {
-	case slices.ContainsFunc(strings.Split(name, "."), func(l string) bool { return !aliasLabel.MatchString(l) }):
+	case slices.ContainsFunc(strings.Split(name, "."), func(l string) bool { return !aliasLabel().MatchString(l) }):
 		return fmt.Errorf(`%q is not a host name; list names of letters, digits, "_", "-" and ".", separated by commas, `+
 			`such as "my_db,db.local"`, name)
 	case strings.Trim(name, "0123456789.") == "":

@@ -7,13 +7,14 @@ import (
 	"maps"
 	"math"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"sigs.k8s.io/json"
+
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 )
 
 // ContainerOptions gives the containers of a pod devices of the node, ulimits and a stop signal.
@@ -23,7 +24,7 @@ const ContainerOptions = "wherry.dev/container-options"
 const WaitingForAttach = "WaitingForAttach"
 
 // cdiName matches VENDOR/CLASS=NAME.
-var cdiName = regexp.MustCompile(`^[A-Za-z][\w.-]*/[A-Za-z][\w.-]*=[A-Za-z0-9][\w.:-]*$`)
+var cdiName = lazyregexp.New(`^[A-Za-z][\w.-]*/[A-Za-z][\w.-]*=[A-Za-z0-9][\w.:-]*$`)
 
 // Limits of the annotation ContainerOptions.
 const (
@@ -119,7 +120,7 @@ func (o Options) check(s *corev1.PodSpec) error {
 		return fmt.Errorf("devices: has %d entries; at most %d are allowed, so name their directory", len(o.Devices), maxDevices)
 	}
 	for i, name := range o.CDIDevices {
-		if !cdiName.MatchString(name) {
+		if !cdiName().MatchString(name) {
 			return fmt.Errorf("cdiDevices[%d]: %q must be VENDOR/CLASS=NAME, such as nvidia.com/gpu=all", i, name)
 		}
 	}

@@ -39,7 +39,7 @@ func (l Sysctls) contains(name string) bool {
 // Namespaced reports whether the list is well formed, and none of its sysctls is the node's.
 func (l Sysctls) Namespaced() bool {
 	return !slices.ContainsFunc(l.names(), func(name string) bool {
-		return !sysctlName.MatchString(strings.TrimSuffix(name, "*")+"x") || !Sysctls(networkSysctls+","+ipcSysctls).contains(name)
+		return !sysctlName().MatchString(strings.TrimSuffix(name, "*")+"x") || !Sysctls(networkSysctls+","+ipcSysctls).contains(name)
 	})
 }
 

@@ -1,7 +1,6 @@
 package podspec
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
@@ -9,6 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 )
 
 const (
@@ -17,7 +18,7 @@ const (
 	maxProfileLength = 4095
 )
 
-var sysctlName = regexp.MustCompile("^" + sysctlPattern + "$")
+var sysctlName = lazyregexp.New("^" + sysctlPattern + "$")
 
 func privileged(sc *corev1.SecurityContext) bool {
 	return sc != nil && sc.Privileged != nil && *sc.Privileged
@@ -79,7 +80,7 @@ func (v *checker) sysctls(all []corev1.Sysctl, path *field.Path) {
 		switch {
 		case s.Name == "":
 			v.errs.add(field.Required(at, ""))
-		case len(s.Name) > maxSysctlLength || !sysctlName.MatchString(s.Name):
+		case len(s.Name) > maxSysctlLength || !sysctlName().MatchString(s.Name):
 			v.errs.invalid(at, s.Name, "must have at most %d characters and match regex %s", maxSysctlLength, sysctlPattern)
 		case seen[s.Name]:
 			v.errs.add(field.Duplicate(at, s.Name))

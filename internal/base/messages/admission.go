@@ -2,8 +2,9 @@ package messages
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
+
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 )
 
 // QuotaExceeded says that a request would exceed a ResourceQuota. The lists have entries such as "cpu=2".
@@ -36,18 +37,18 @@ type Refusal struct {
 const refusalPrefix = `^(?:[-.\w ]+(?:"[-\w]+")?: )?(?:[.\w]+ "[-.\w]*" is forbidden: |Internal error occurred: )?`
 
 var (
-	quotaRefusal   = regexp.MustCompile(refusalPrefix + `(exceeded|failed) quota: ([-.\w]+)`)
-	webhookFailure = regexp.MustCompile(refusalPrefix + `failed calling webhook "([^"]+)"`)
+	quotaRefusal   = lazyregexp.New(refusalPrefix + `(exceeded|failed) quota: ([-.\w]+)`)
+	webhookFailure = lazyregexp.New(refusalPrefix + `failed calling webhook "([^"]+)"`)
 )
 
 // ParseRefusal reads the message of an Event FailedCreate, or of the condition ReplicaFailure.
 func ParseRefusal(message string) Refusal {
 	var r Refusal
-	if match := quotaRefusal.FindStringSubmatch(message); match != nil {
+	if match := quotaRefusal().FindStringSubmatch(message); match != nil {
 		r.Quota = match[2]
 		r.Exceeded = match[1] == "exceeded"
 	}
-	if match := webhookFailure.FindStringSubmatch(message); match != nil {
+	if match := webhookFailure().FindStringSubmatch(message); match != nil {
 		r.Webhook = match[1]
 	}
 	return r

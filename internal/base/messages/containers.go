@@ -3,10 +3,11 @@ package messages
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 )
 
 // The beginnings of the messages that continue with a quoted image.
@@ -97,13 +98,13 @@ func MissingConfig(kind, name string) error {
 	return errors.New(kind + " " + strconv.Quote(name) + " not found")
 }
 
-var missingConfig = regexp.MustCompile(
+var missingConfig = lazyregexp.New(
 	`^(?:MountVolume\.SetUp failed for volume "[-\w]+" : )?(configmap|secret) "([a-z0-9][-a-z0-9.]*)" not found(?:\n|$)`)
 
 // ParseMissingConfig returns the object of a [MissingConfig], and reports whether the message begins with such
 // an error.
 func ParseMissingConfig(message string) (Config, bool) {
-	match := missingConfig.FindStringSubmatch(message)
+	match := missingConfig().FindStringSubmatch(message)
 	if match == nil {
 		return Config{}, false
 	}

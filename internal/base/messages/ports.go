@@ -2,9 +2,10 @@ package messages
 
 import (
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 )
 
 // PortsHeldCondition is the condition that records the ports of the nodes that belong to a Service, so that
@@ -35,12 +36,12 @@ func PortsHeld(ports []HeldPort) string {
 	return strings.Join(entries, ", ")
 }
 
-var heldPort = regexp.MustCompile(`(\d+)/(\w*) \((\w+)\)`)
+var heldPort = lazyregexp.New(`(\d+)/(\w*) \((\w+)\)`)
 
 // ParsePortsHeld returns the set of ports in the message of [PortsHeldCondition].
 func ParsePortsHeld(message string) map[HeldPort]bool {
 	ports := map[HeldPort]bool{}
-	for _, match := range heldPort.FindAllStringSubmatch(message, -1) {
+	for _, match := range heldPort().FindAllStringSubmatch(message, -1) {
 		if number, err := strconv.ParseUint(match[1], 10, 16); err == nil {
 			ports[HeldPort{Number: int32(number), Protocol: match[2], Family: match[3]}] = true
 		}

@@ -2,8 +2,9 @@ package messages
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
+
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 )
 
 const preemptionMark = " preemption:"
@@ -62,15 +63,15 @@ type Unschedulable struct {
 var (
 	// counted matches the list of reasons with their numbers of nodes, up to the first quote. A message without such a
 	// list is about a claim, and has the name that the pod's author has written.
-	counted      = regexp.MustCompile(`^0/\d+ nodes are available: (\d+ [^"]*)`)
-	insufficient = regexp.MustCompile(`^Insufficient ([-\w./]*\w)$`)
+	counted      = lazyregexp.New(`^0/\d+ nodes are available: (\d+ [^"]*)`)
+	insufficient = lazyregexp.New(`^Insufficient ([-\w./]*\w)$`)
 )
 
 // ParseUnschedulable reads the message of the condition PodScheduled.
 func ParseUnschedulable(message string) Unschedulable {
 	summary, _, _ := strings.Cut(message, preemptionMark)
 	u := Unschedulable{Summary: strings.TrimSuffix(summary, "."), DeviceFault: strings.HasPrefix(summary, deviceErrorMark)}
-	list := counted.FindStringSubmatch(u.Summary)
+	list := counted().FindStringSubmatch(u.Summary)
 	if list == nil {
 		return u
 	}
@@ -84,7 +85,7 @@ func ParseUnschedulable(message string) Unschedulable {
 		case ClaimElsewhere:
 			u.ClaimElsewhere = true
 		}
-		if match := insufficient.FindStringSubmatch(reason); match != nil && u.Insufficient == "" {
+		if match := insufficient().FindStringSubmatch(reason); match != nil && u.Insufficient == "" {
 			u.Insufficient = match[1]
 		}
 	}

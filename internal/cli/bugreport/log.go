@@ -1,9 +1,10 @@
 package bugreport
 
 import (
-	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 )
 
 // harmlessAttribute lists the attributes of log records that are names, addresses, numbers and constants.
@@ -43,19 +44,19 @@ var machineMessage = listed(`waiting, sd_notify failed, raise process priority f
 var fatalMessage = listed("stopping, group failed, replica has stopped")
 
 var (
-	journalPrefix = regexp.MustCompile(`^\d{4}-[\d-]+T[\d:.+Z-]+ ([\w.()-]+)\[\d+\]: `)
-	attributeKey  = regexp.MustCompile(`^([\w.-]{1,40}|"[a-z ]{1,40}")=`)
+	journalPrefix = lazyregexp.New(`^\d{4}-[\d-]+T[\d:.+Z-]+ ([\w.()-]+)\[\d+\]: `)
+	attributeKey  = lazyregexp.New(`^([\w.-]{1,40}|"[a-z ]{1,40}")=`)
 	// systemdLine matches the messages about a unit's state. Others may quote the unit's variables.
-	systemdLine = regexp.MustCompile(`^(\w+\.service: )?(Start(ing|ed) |Stopp(ing|ed) |Failed (to start|with result) |` +
+	systemdLine = lazyregexp.New(`^(\w+\.service: )?(Start(ing|ed) |Stopp(ing|ed) |Failed (to start|with result) |` +
 		`Main process exited|Scheduled restart|Watchdog timeout|Deactivated |Consumed |Killing process |Dependency failed |` +
 		`start operation timed out|State '[\w-]+' timed out|A process of this unit has been killed)`)
 	// traceLine matches the harmless beginning of the lines that Go prints about a crash.
-	traceLine = regexp.MustCompile(`^(goroutine \d+ [\w= ]*\[[\w ,().]+|\s*\S+\.(go|s):\d+|created by [\w./*()\[\]-]+|` +
+	traceLine = lazyregexp.New(`^(goroutine \d+ [\w= ]*\[[\w ,().]+|\s*\S+\.(go|s):\d+|created by [\w./*()\[\]-]+|` +
 		`fatal error: [\w :-]+|panic: runtime error: [a-z ]+|SIG[A-Z]+: [a-z ]+|\[signal SIG[A-Z]+|-- Boot [0-9a-f]+ --)\]?`)
 	// httpMessage matches the messages of net/http, the only ones that are not constants.
-	httpMessage = regexp.MustCompile(`^http\w*: `)
+	httpMessage = lazyregexp.New(`^http\w*: `)
 	// callLine matches a function in a stack trace. Its arguments may be parts of a key.
-	callLine = regexp.MustCompile(`^([\w./*()\[\]-]+)\((0x[0-9a-f]+|[{}?_., ])*\)$`)
+	callLine = lazyregexp.New(`^([\w./*()\[\]-]+)\((0x[0-9a-f]+|[{}?_., ])*\)$`)
 )
 
 // filterLog returns the parts of a daemon's log that are known to be harmless.
@@ -64,7 +65,7 @@ func filterLog(log string) string {
 	for line := range strings.Lines(log) {
 		line = strings.TrimSuffix(line, "\n")
 		program := ""
-		if prefix := journalPrefix.FindStringSubmatch(line); prefix != nil {
+		if prefix := journalPrefix().FindStringSubmatch(line); prefix != nil {
 			out.WriteString(prefix[0])
 			line = line[len(prefix[0]):]
 			program = prefix[1]
@@ -78,7 +79,7 @@ func filterLog(log string) string {
 func filterLine(program, line string) string {
 	switch {
 	case program == "systemd":
-		return filter(line, systemdLine.MatchString(line))
+		return filter(line, systemdLine().MatchString(line))
 	case strings.HasPrefix(line, "time="), strings.HasPrefix(line, "msg="):
 		return filterRecord(line)
 	case strings.HasPrefix(line, "controld: "), strings.HasPrefix(line, "noded: "):
@@ -90,10 +91,10 @@ func filterLine(program, line string) string {
 
 // filterTrace filters a line that may belong to a stack trace.
 func filterTrace(line string) string {
-	if harmless := traceLine.FindString(line); harmless != "" {
+	if harmless := traceLine().FindString(line); harmless != "" {
 		return harmless
 	}
-	if call := callLine.FindStringSubmatch(line); call != nil {
+	if call := callLine().FindStringSubmatch(line); call != nil {
 		return call[1] + "(…)"
 	}
 	if strings.HasPrefix(line, "panic: ") {
@@ -123,7 +124,7 @@ func filterRecord(line string) string {
 
 func filterAttribute(message, key, value string) string {
 	switch {
-	case key == "msg" && httpMessage.MatchString(value):
+	case key == "msg" && httpMessage().MatchString(value):
 		return summarize(value)
 	case key == "stack":
 		var lines []string
@@ -142,7 +143,7 @@ func filterAttribute(message, key, value string) string {
 
 // cutAttribute parses the first attribute of a record.
 func cutAttribute(line string) (key, value, rest string, ok bool) {
-	match := attributeKey.FindStringSubmatch(line)
+	match := attributeKey().FindStringSubmatch(line)
 	if match == nil {
 		return "", "", "", false
 	}

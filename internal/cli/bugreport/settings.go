@@ -2,11 +2,11 @@ package bugreport
 
 import (
 	"errors"
-	"regexp"
 	"strings"
-	"sync"
 
 	"sigs.k8s.io/yaml"
+
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 )
 
 // harmlessSetting lists the settings of controld, of noded, of a registry and of the cluster whose values are shown.
@@ -32,10 +32,10 @@ var harmlessSetting = listed(`name, advertise-address, advertise-interface, data
 	daily-image-check, terminated-pod-gc-threshold`)
 
 var (
-	settingName  = regexp.MustCompile(`^[a-z]+(-[a-z]+){0,9}$`)
-	registryName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^([\w.-]{1,253}|\[[0-9a-f:]+\])(:\d+)?$`) })
-	anchor       = regexp.MustCompile(`&[\w-]`)
-	alias        = regexp.MustCompile(`\*[\w-]`)
+	settingName  = lazyregexp.New(`^[a-z]+(-[a-z]+){0,9}$`)
+	registryName = lazyregexp.New(`^([\w.-]{1,253}|\[[0-9a-f:]+\])(:\d+)?$`)
+	anchor       = lazyregexp.New(`&[\w-]`)
+	alias        = lazyregexp.New(`\*[\w-]`)
 )
 
 // filterSettingsFile filters settings in YAML or JSON, and returns YAML.
@@ -49,7 +49,7 @@ func filterSettingsFile(text string) (string, error) {
 
 // decodeSettings refuses aliases, with which a small text can take gigabytes of memory.
 func decodeSettings(text string) (map[string]any, error) {
-	if anchor.MatchString(text) && alias.MatchString(text) {
+	if anchor().MatchString(text) && alias().MatchString(text) {
 		return nil, errors.New("the settings may contain YAML aliases, which a report does not expand")
 	}
 	var settings map[string]any
@@ -77,7 +77,7 @@ func filterSettings(settings map[string]any) map[string]any {
 			out[key] = filterValue(value)
 		case key == "registries" && value == nil:
 			out[key] = nil
-		case value == nil, !settingName.MatchString(key): // in {password: a,b}, b is a key without a value
+		case value == nil, !settingName().MatchString(key): // in {password: a,b}, b is a key without a value
 			out[removed] = removed
 		case value == "":
 			out[key] = ""

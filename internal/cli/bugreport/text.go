@@ -2,10 +2,11 @@ package bugreport
 
 import (
 	"errors"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 )
 
 // removed replaces what the report must not contain.
@@ -59,11 +60,11 @@ func summarizeError(err error) error {
 	return errors.New(summarize(err.Error()))
 }
 
-var namePattern = regexp.MustCompile(`^[\w./:-]*$`)
+var namePattern = lazyregexp.New(`^[\w./:-]*$`)
 
 // filterName is for the fields of an Event that should be names. The API accepts any text in them.
 func filterName(text string) string {
-	return filter(text, namePattern.MatchString(text))
+	return filter(text, namePattern().MatchString(text))
 }
 
 // filter returns a text that is known to be harmless, and the summary of any other text.
@@ -75,19 +76,19 @@ func filter(text string, harmless bool) string {
 }
 
 var (
-	urlPattern  = regexp.MustCompile(`://\S+`)
-	hostPattern = regexp.MustCompile(`^://([\w.-]*|\[[\w.:]*\])(:\d+)?([/?#]|$)`)
-	wordWithAt  = regexp.MustCompile(`[^\s"]*@[^\s"]*`)
-	digest      = regexp.MustCompile(`@sha\d+:`)
+	urlPattern  = lazyregexp.New(`://\S+`)
+	hostPattern = lazyregexp.New(`^://([\w.-]*|\[[\w.:]*\])(:\d+)?([/?#]|$)`)
+	wordWithAt  = lazyregexp.New(`[^\s"]*@[^\s"]*`)
+	digest      = lazyregexp.New(`@sha\d+:`)
 	// An unterminated quotation extends to the end of its line.
-	quotation = regexp.MustCompile(`"(\\.|[^"\\\n])*"?`)
-	yamlError = regexp.MustCompile(`(yaml:( line \d+:)?) .*`)
+	quotation = lazyregexp.New(`"(\\.|[^"\\\n])*"?`)
+	yamlError = lazyregexp.New(`(yaml:( line \d+:)?) .*`)
 )
 
 // withoutCredentials shortens URLs, and removes words such as USER:PASSWORD@HOST/IMAGE.
 func withoutCredentials(text string) string {
-	return wordWithAt.ReplaceAllStringFunc(shortenURLs(text), func(word string) string {
-		if strings.Contains(digest.ReplaceAllString(word, ""), "@") {
+	return wordWithAt().ReplaceAllStringFunc(shortenURLs(text), func(word string) string {
+		if strings.Contains(digest().ReplaceAllString(word, ""), "@") {
 			return removed
 		}
 		return word
@@ -97,9 +98,9 @@ func withoutCredentials(text string) string {
 // shortenURLs removes everything but the scheme and the host from the URLs of a text. The end of a password cannot be
 // recognized, so a URL with credentials loses its host too.
 func shortenURLs(text string) string {
-	return urlPattern.ReplaceAllStringFunc(text, func(match string) string {
+	return urlPattern().ReplaceAllStringFunc(text, func(match string) string {
 		url := strings.TrimRight(match, `"',.:;)`)
-		host := strings.TrimRight(hostPattern.FindString(url), "?#")
+		host := strings.TrimRight(hostPattern().FindString(url), "?#")
 		switch {
 		case host == "", strings.Contains(url, "@"):
 			return "://" + removed + match[len(url):]
@@ -113,8 +114,8 @@ func shortenURLs(text string) string {
 
 // withoutQuotations is for Wherry's errors about a machine, which may quote a file with settings.
 func withoutQuotations(text string) string {
-	text = yamlError.ReplaceAllString(text, "$1 "+removed)
-	return withoutCredentials(quotation.ReplaceAllString(text, removed))
+	text = yamlError().ReplaceAllString(text, "$1 "+removed)
+	return withoutCredentials(quotation().ReplaceAllString(text, removed))
 }
 
 // printable replaces invalid UTF-8 and the characters that control a terminal, except line breaks and tabs.

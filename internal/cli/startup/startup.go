@@ -6,7 +6,9 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	"strings"
 
+	"github.com/chai2010/gettext-go"
 	"k8s.io/kubectl/pkg/util/i18n"
 )
 
@@ -16,6 +18,24 @@ func init() {
 	// kubectl would compress, unpack and parse a catalog of messages, even for English. Wherry's own texts have no translations.
 	// The call fails, at no cost but time, if this module's path sorts after k8s.io.
 	_ = i18n.SetLoadTranslationsFunc(func() error { return nil })
+	if RunsCompose() {
+		gettext.BindLocale(withoutHelp{gettext.New("", "")})
+	}
+}
+
+// RunsCompose reports whether this process is `wherry compose`, which runs no command of kubectl.
+func RunsCompose() bool { return len(os.Args) > 1 && os.Args[1] == "compose" }
+
+// withoutHelp is a catalog that lacks the descriptions and examples of kubectl's commands, which kubectl formats while it is
+// initialized.
+type withoutHelp struct{ gettext.Gettexter }
+
+// PGettext recognizes these texts by their empty first line. kubectl parses some of its other texts.
+func (withoutHelp) PGettext(_, text string) string {
+	if strings.HasPrefix(text, "\n") {
+		return ""
+	}
+	return text
 }
 
 // postponedPercent is the value of GOGC that lets the heap grow to 36 MB, instead of 4 MB, before the first garbage collection.

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
-	"regexp"
 	"strings"
-	"sync"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 )
 
 //go:embed machine.sh
@@ -42,10 +42,10 @@ func sshOptions() []string {
 // Long repetitions are slow to compile, which no other command should wait for.
 var (
 	// hostPattern matches names and addresses that are neither options nor, in a ProxyCommand, commands.
-	hostPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[0-9A-Za-z][-.:0-9A-Z_a-z]{0,252}$`) })
-	userPattern = regexp.MustCompile(`^[0-9A-Z_a-z][-.0-9@A-Z_a-z]{0,63}$`)
+	hostPattern = lazyregexp.New(`^[0-9A-Za-z][-.:0-9A-Z_a-z]{0,252}$`)
+	userPattern = lazyregexp.New(`^[0-9A-Z_a-z][-.0-9@A-Z_a-z]{0,63}$`)
 	// valuePattern matches IDs and versions, which the script gets between single quotes.
-	valuePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^([0-9A-Za-z][-+.:0-9A-Z_a-z~]{0,299})?$`) })
+	valuePattern = lazyregexp.New(`^([0-9A-Za-z][-+.:0-9A-Z_a-z~]{0,299})?$`)
 )
 
 // Action is what the script does on a machine.
@@ -128,7 +128,7 @@ func (s SSH) command(o Order) (args []string, input string, err error) {
 	}
 	args = sshOptions()
 	if s.User != "" {
-		if !userPattern.MatchString(s.User) {
+		if !userPattern().MatchString(s.User) {
 			return nil, "", fmt.Errorf("--ssh-user %q is not the name of a user", s.User)
 		}
 		args = append(args, "-l", s.User)

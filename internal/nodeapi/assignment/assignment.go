@@ -7,6 +7,8 @@
 package assignment
 
 import (
+	"sync"
+
 	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -64,59 +66,62 @@ type Kind struct {
 // TrustBundles is the resource of ClusterTrustBundles.
 const TrustBundles = "clustertrustbundles.certificates.k8s.io"
 
-var table = newIndex(
-	Kind{Resource: "namespaces", New: empty[corev1.Namespace], Fields: []string{
+// table is built at its first use, which most commands of wherry never reach.
+var table = sync.OnceValue(func() index { return newIndex(rows...) })
+
+var rows = []Kind{
+	{Resource: "namespaces", New: empty[corev1.Namespace], Fields: []string{
 		"metadata.name", "metadata.uid", "metadata.annotations[" + hostdirs.FenceAnnotation + "]",
 		"metadata.labels[" + projects.ProjectLabel + "]", "metadata.annotations[" + projects.ProjectLabel + "]",
 	}},
-	Kind{Resource: "nodes", New: empty[corev1.Node], Fields: []string{
+	{Resource: "nodes", New: empty[corev1.Node], Fields: []string{
 		"metadata.name", "metadata.uid", "spec.podCIDR", "spec.podCIDRs", "status.addresses",
 		"metadata.annotations[" + MACAddresses + "]", "metadata.annotations[" + claims.ReplicaKey + "]",
 	}},
-	Kind{Resource: "services", New: empty[corev1.Service], Fields: withAddressFields(
+	{Resource: "services", New: empty[corev1.Service], Fields: withAddressFields(
 		"metadata.name", "metadata.namespace", "metadata.uid", "metadata.creationTimestamp",
 		"metadata.deletionTimestamp", "metadata.labels", "spec", "status.loadBalancer",
 		"metadata.annotations["+corev1.AnnotationLoadBalancerSourceRangesKey+"]",
 		"metadata.annotations["+podspec.DNSAliases+"]", "metadata.annotations["+projects.NamesAnnotation+"]",
 	)},
-	Kind{Resource: "endpointslices.discovery.k8s.io", New: empty[discoveryv1.EndpointSlice], Fields: []string{
+	{Resource: "endpointslices.discovery.k8s.io", New: empty[discoveryv1.EndpointSlice], Fields: []string{
 		"metadata.name", "metadata.namespace", "metadata.labels", "addressType", "ports",
 		"endpoints.addresses", "endpoints.conditions", "endpoints.hostname", "endpoints.nodeName", "endpoints.hints",
 	}},
-	Kind{Resource: "servicecidrs.networking.k8s.io", New: empty[networkingv1.ServiceCIDR], Fields: []string{
+	{Resource: "servicecidrs.networking.k8s.io", New: empty[networkingv1.ServiceCIDR], Fields: []string{
 		"metadata.name", "spec",
 	}},
-	Kind{Resource: "runtimeclasses.node.k8s.io", New: empty[nodev1.RuntimeClass]},
-	Kind{Resource: "csidrivers.storage.k8s.io", New: empty[storagev1.CSIDriver]},
-	Kind{Resource: TrustBundles, New: empty[certificatesv1.ClusterTrustBundle], Fields: []string{
+	{Resource: "runtimeclasses.node.k8s.io", New: empty[nodev1.RuntimeClass]},
+	{Resource: "csidrivers.storage.k8s.io", New: empty[storagev1.CSIDriver]},
+	{Resource: TrustBundles, New: empty[certificatesv1.ClusterTrustBundle], Fields: []string{
 		"metadata.name", "metadata.labels", "spec",
 	}},
-	Kind{Resource: "storageclasses.storage.k8s.io"},
-	Kind{Resource: "configmaps", To: Users, New: empty[corev1.ConfigMap]},
-	Kind{Resource: "secrets", To: Users, New: empty[corev1.Secret]},
-	Kind{Resource: "serviceaccounts", To: Users, New: empty[corev1.ServiceAccount]},
-	Kind{Resource: "persistentvolumeclaims", To: Users, New: empty[corev1.PersistentVolumeClaim],
+	{Resource: "storageclasses.storage.k8s.io"},
+	{Resource: "configmaps", To: Users, New: empty[corev1.ConfigMap]},
+	{Resource: "secrets", To: Users, New: empty[corev1.Secret]},
+	{Resource: "serviceaccounts", To: Users, New: empty[corev1.ServiceAccount]},
+	{Resource: "persistentvolumeclaims", To: Users, New: empty[corev1.PersistentVolumeClaim],
 		Names: names(claimNames)},
-	Kind{Resource: "persistentvolumes", To: Users, New: empty[corev1.PersistentVolume], Names: names(volumeNames),
+	{Resource: "persistentvolumes", To: Users, New: empty[corev1.PersistentVolume], Names: names(volumeNames),
 		On: volumeOn},
-	Kind{Resource: deviceclaims.Claims, To: Users, New: empty[resourcev1.ResourceClaim], Fields: []string{
+	{Resource: deviceclaims.Claims, To: Users, New: empty[resourcev1.ResourceClaim], Fields: []string{
 		"metadata.name", "metadata.namespace", "metadata.uid", "metadata.ownerReferences", "status.allocation", "status.reservedFor",
 	}},
-	Kind{Resource: "networkpolicies.networking.k8s.io", To: Selected, New: empty[networkingv1.NetworkPolicy]},
-	Kind{Resource: "volumeattachments.storage.k8s.io", To: Host, New: empty[storagev1.VolumeAttachment]},
-	Kind{Resource: "podcertificaterequests.certificates.k8s.io", To: Host, New: empty[certificatesv1.PodCertificateRequest]},
-	Kind{Resource: deviceclaims.Slices, To: Host, New: empty[resourcev1.ResourceSlice], Fields: []string{
+	{Resource: "networkpolicies.networking.k8s.io", To: Selected, New: empty[networkingv1.NetworkPolicy]},
+	{Resource: "volumeattachments.storage.k8s.io", To: Host, New: empty[storagev1.VolumeAttachment]},
+	{Resource: "podcertificaterequests.certificates.k8s.io", To: Host, New: empty[certificatesv1.PodCertificateRequest]},
+	{Resource: deviceclaims.Slices, To: Host, New: empty[resourcev1.ResourceSlice], Fields: []string{
 		"metadata.name", "metadata.uid", "spec.driver", "spec.nodeName",
 	}},
-	Kind{Resource: "pods", To: Host, New: empty[corev1.Pod], Names: names(PodNames)},
-)
+	{Resource: "pods", To: Host, New: empty[corev1.Pod], Names: names(PodNames)},
+}
 
 // Kinds returns the rows of the table.
-func Kinds() []*Kind { return table.kinds }
+func Kinds() []*Kind { return table().kinds }
 
 // KindOf returns the row of a resource, as in api.Key; nil if nodes neither receive nor read
 // the resource.
-func KindOf(resource string) *Kind { return table.byResource[resource] }
+func KindOf(resource string) *Kind { return table().byResource[resource] }
 
 // Sent reports whether nodes get objects of this kind.
 func (k *Kind) Sent() bool { return k.New != nil }

@@ -82,7 +82,7 @@ func (e *Encoder) Same(a, b *api.Record, node string) bool {
 // Decode returns the object in a message of Encode. The error is ErrUnknownKind if a newer control
 // plane sends a kind that this version does not know.
 func Decode(a *anypb.Any) (api.Object, error) {
-	k := table.byTypeURL[a.GetTypeUrl()]
+	k := table().byTypeURL[a.GetTypeUrl()]
 	if k == nil {
 		return nil, fmt.Errorf("%q: %w", a.GetTypeUrl(), ErrUnknownKind)
 	}

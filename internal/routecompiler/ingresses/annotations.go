@@ -11,6 +11,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
 	"github.com/wherry-project/wherry/internal/routecompiler/patterns"
@@ -156,18 +157,18 @@ func appliesToRoute(kind, key string) bool {
 // The annotations that are not supported are sorted by these expressions.
 var (
 	// forController matches the keys that are meant for an ingress controller. Other keys, such as Helm's, are not reported.
-	forController = regexp.MustCompile(`^(([^/]*\.)?(ingress\.kubernetes\.io|nginx\.(org|com)|f5\.com|haproxy\.(org|com)|` +
+	forController = lazyregexp.New(`^(([^/]*\.)?(ingress\.kubernetes\.io|nginx\.(org|com)|f5\.com|haproxy\.(org|com)|` +
 		`haproxy-ingress\.github\.io|router\.openshift\.io|konghq\.com|projectcontour\.io|ingress\.cilium\.io|apisix\.apache\.org|` +
 		`pomerium\.io|higress\.io|bunkerweb\.io|wherry\.dev)/|traefik\.|zalando\.org/(skipper|ratelimit)|` +
 		`kubernetes\.io/ingress\.allow-http)`)
 	// protecting matches the names that might refuse requests, or verify a peer. harmless has the exceptions.
-	protecting = regexp.MustCompile(`auth|snippet|allow|white-?list|deny|black-?list|block|source-range|cidr|satisfy|access-control|` +
+	protecting = lazyregexp.New(`auth|snippet|allow|white-?list|deny|black-?list|block|source-range|cidr|satisfy|access-control|` +
 		`security|owasp|waf|protect|jwt|oidc|mtls|verif|client-c(a|ert)|passthrough|proxy-ssl-(secret|name)|middleware|plugin|` +
 		`polic(y|ies)|filter|predicate|tls\.options|entry-?points|config-(backend|frontend)|rate-?limit|limit-(rp|req|conn)|` +
 		`private-ip`)
-	harmless = regexp.MustCompile(`^cors-|^limit-(white|allow)list$`)
+	harmless = lazyregexp.New(`^cors-|^limit-(white|allow)list$`)
 	// forHTTPS matches the keys by which other controllers redirect to HTTPS.
-	forHTTPS = regexp.MustCompile(`/((force-)?ssl-redirect|redirect-to-https)$`)
+	forHTTPS = lazyregexp.New(`/((force-)?ssl-redirect|redirect-to-https)$`)
 )
 
 // mightProtect reports whether ignoring an annotation might admit requests that its author wants to refuse.
@@ -179,7 +180,7 @@ func mightProtect(key, value string) bool {
 	if name == "scheme" { // of a cloud's load balancer
 		return value != "internet-facing"
 	}
-	if !protecting.MatchString(name) || harmless.MatchString(name) {
+	if !protecting().MatchString(name) || harmless().MatchString(name) {
 		return false
 	}
 	allows := strings.Contains(name, "allow") || strings.Contains(name, "white") // turned off, these allow nothing
@@ -233,8 +234,8 @@ func (in *ingress) readAnnotations() {
 			} else if strings.Contains(key, "/canary-") {
 				canary = key
 			}
-		case !forController.MatchString(lower) && misspelt(lower) == "":
-		case forHTTPS.MatchString(lower) && !isOff(value):
+		case !forController().MatchString(lower) && misspelt(lower) == "":
+		case forHTTPS().MatchString(lower) && !isOff(value):
 			in.route.RedirectToHTTPS = true
 		case mightProtect(lower, value):
 			fault := "annotation " + key + " is not supported and might protect the application"

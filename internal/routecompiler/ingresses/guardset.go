@@ -40,7 +40,7 @@ func appliesToGuard(key string) bool {
 // isProtection reports whether an annotation of such a kind might be meant to refuse requests.
 func isProtection(key, value string) bool {
 	lower := strings.ToLower(key)
-	isMeant := forController.MatchString(lower) || misspelt(lower) != ""
+	isMeant := forController().MatchString(lower) || misspelt(lower) != ""
 	return appliesToGuard(key) || isMeant && mightProtect(lower, value)
 }
 

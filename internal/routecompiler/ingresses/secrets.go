@@ -3,15 +3,14 @@ package ingresses
 import (
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 	"github.com/wherry-project/wherry/internal/routecompiler/memo"
 	"github.com/wherry-project/wherry/internal/routing"
 )
@@ -121,10 +120,8 @@ func (a *authResolver) passwords(in *ingress) passwords {
 }
 
 // hashSyntax limits the cost of bcrypt to 14, at which one check takes about a second.
-var hashSyntax = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^(\$2[aby]\$(0[4-9]|1[0-4])\$[./A-Za-z0-9]{53}|\$apr1\$[!-#%-~]{1,8}\$[./A-Za-z0-9]{22}|` +
-		`\{SHA\}[+/A-Za-z0-9]{27}=)$`)
-})
+var hashSyntax = lazyregexp.New(`^(\$2[aby]\$(0[4-9]|1[0-4])\$[./A-Za-z0-9]{53}|\$apr1\$[!-#%-~]{1,8}\$[./A-Za-z0-9]{22}|` +
+	`\{SHA\}[+/A-Za-z0-9]{27}=)$`)
 
 // parsePasswords reads lines of the form USER:HASH[:COMMENT]. unit is what a fault calls a line.
 func parsePasswords(lines []string, unit string) passwords {

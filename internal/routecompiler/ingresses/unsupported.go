@@ -1,12 +1,13 @@
 package ingresses
 
 import (
-	"regexp"
 	"strings"
+
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 )
 
 // prefixEnd matches what may precede an annotation's name, also if the slash is missing. So oauth-url does not end in auth-url.
-var prefixEnd = regexp.MustCompile(`(^|[-./_]|\.io)$`)
+var prefixEnd = lazyregexp.New(`(^|[-./_]|\.io)$`)
 
 // misspelt returns the supported annotation that a lower-case key names with a wrong prefix, or "". Ignoring such a key would leave
 // a route without the protection that its author has meant. Only annotations that close routes if they are invalid count, because
@@ -14,7 +15,7 @@ var prefixEnd = regexp.MustCompile(`(^|[-./_]|\.io)$`)
 func misspelt(key string) string {
 	for meant, a := range supported {
 		_, name, _ := strings.Cut(meant, "/")
-		if prefix, ok := strings.CutSuffix(key, name); ok && a.invalid == closed && prefixEnd.MatchString(prefix) {
+		if prefix, ok := strings.CutSuffix(key, name); ok && a.invalid == closed && prefixEnd().MatchString(prefix) {
 			return meant
 		}
 	}
@@ -45,5 +46,5 @@ func remedy(key string, e effect) string {
 func IsUnappliedProtection(key, value string) bool {
 	_, isSupported := supported[key]
 	lower := strings.ToLower(key)
-	return !isSupported && !strings.Contains(key, wherry) && forController.MatchString(lower) && mightProtect(lower, value)
+	return !isSupported && !strings.Contains(key, wherry) && forController().MatchString(lower) && mightProtect(lower, value)
 }

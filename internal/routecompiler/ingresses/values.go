@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +15,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/settings"
@@ -126,7 +126,7 @@ func readAllowList(o *options, v string) error {
 	return nil
 }
 
-var variable = regexp.MustCompile(`\$(\{\w*\}|\w*)`)
+var variable = lazyregexp.New(`\$(\{\w*\}|\w*)`)
 
 // The hosts in the result of example that stand for variables.
 const (
@@ -137,7 +137,7 @@ const (
 // example parses a URL after it has replaced the variables by examples of their values.
 func example(v string) (*url.URL, error) {
 	err := text(new(string), v)
-	v = variable.ReplaceAllStringFunc(v, func(name string) string {
+	v = variable().ReplaceAllStringFunc(v, func(name string) string {
 		name = strings.Trim(name, "${}")
 		switch {
 		case !slices.Contains(strings.Fields(routing.Variables), name):
@@ -237,9 +237,9 @@ func readEntryPoints(o *options, v string) error {
 	return nil
 }
 
-var groupReference = regexp.MustCompile(`\$[1-9]`)
+var groupReference = lazyregexp.New(`\$[1-9]`)
 
-var rewriteSyntax = regexp.MustCompile(`^(/|\$[1-9])([^$#]|\$[1-9])*$`)
+var rewriteSyntax = lazyregexp.New(`^(/|\$[1-9])([^$#]|\$[1-9])*$`)
 
 // readRewrite reads a path, or a URL, to which nginx redirects.
 func readRewrite(o *options, v string) error {
@@ -249,12 +249,12 @@ func readRewrite(o *options, v string) error {
 		return nil
 	case strings.HasPrefix(v, "http://"), strings.HasPrefix(v, "https://"), strings.HasPrefix(v, "$scheme"):
 		// A group may follow the host, but not be part of it: ingressd refuses a group there that does not begin a path.
-		if _, err := example(groupReference.ReplaceAllString(v, "/")); err != nil {
+		if _, err := example(groupReference().ReplaceAllString(v, "/")); err != nil {
 			return err
 		}
 		o.route.Redirect = &routing.Redirect{Code: http.StatusFound, Rewrites: true}
 		return text(&o.route.Redirect.URL, v)
-	case !rewriteSyntax.MatchString(v):
+	case !rewriteSyntax().MatchString(v):
 		return errors.New("must be a URL, or a path without variables other than $1 to $9")
 	}
 	return text(&o.route.Rewrite, v)
@@ -274,11 +274,11 @@ var authHeaders = map[string][]string{
 	"x-scheme":           {"$scheme", "$pass_access_scheme"},
 }
 
-var commentLine = regexp.MustCompile(`(?m)^\s*#.*$`)
+var commentLine = lazyregexp.New(`(?m)^\s*#.*$`)
 
 // readAuthSnippet accepts a snippet that asks only for what ingressd does anyway, as those of authentik and Authelia do.
 func readAuthSnippet(_ *options, v string) error {
-	for statement := range strings.SplitSeq(commentLine.ReplaceAllString(v, ""), ";") {
+	for statement := range strings.SplitSeq(commentLine().ReplaceAllString(v, ""), ";") {
 		words := strings.Fields(statement)
 		if len(words) == 0 {
 			continue
@@ -302,10 +302,10 @@ func readProtocol(o *options, v string) error {
 	return nil
 }
 
-var sizeSyntax = regexp.MustCompile(`^(\d+)([bkmg]?)$`)
+var sizeSyntax = lazyregexp.New(`^(\d+)([bkmg]?)$`)
 
 func readBodySize(o *options, v string) error {
-	if m := sizeSyntax.FindStringSubmatch(strings.ToLower(v)); m != nil {
+	if m := sizeSyntax().FindStringSubmatch(strings.ToLower(v)); m != nil {
 		shift := 10 * strings.Index("bkmg", m[2])
 		if n, err := strconv.ParseInt(m[1], 10, 64); err == nil && n <= math.MaxInt64>>shift {
 			o.route.MaxBody = n << shift

@@ -23,7 +23,7 @@ func (b *body) line(n ast.Node) int { return b.fset.Position(n.Pos()).Line }
 
 // noInit checks the part of rule 6 on init functions.
 func (b *body) noInit() {
-	if b.source.dir == "internal/cli/startup" {
+	if strings.HasPrefix(b.source.dir+"/", "internal/cli/startup/") {
 		return
 	}
 	for _, d := range b.file.Decls {

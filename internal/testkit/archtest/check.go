@@ -16,6 +16,7 @@ var blank = []struct{ path, dir string }{
 	{"github.com/opencontainers/runc/libcontainer/nsenter", "internal/runtime/runc/libct"},
 	{"github.com/opencontainers/cgroups/devices", "internal/runtime/runc/libct"},
 	{Module + "/internal/cli/startup", "internal/cli"},
+	{Module + "/internal/cli/startup/composeinit", "internal/cli"},
 }
 
 // never lists package names that are too vague.

@@ -100,6 +100,7 @@ func Wherry() Rules {
 			"testkit": {Tools, "apiserver cluster reconcile store testbed backup nodeapi volumestate api base"},
 		},
 		Layers: []string{
+			`base/lazyregexp`,
 			`base/atomicfile base/beneath base/bytestream base/cache base/certparse base/connlimit base/crontab base/keyed
 			base/filecopy base/filter base/guard base/imagetag base/messages base/mounts base/prototime base/quantities base/safeyaml
 			base/derivedmac base/drbdversion base/filetree base/seconds base/wallclock base/wake base/writable routing
@@ -108,7 +109,7 @@ func Wherry() Rules {
 			`base/fstab cli/startup cli/compose/project`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/dialerr base/faults base/level base/outbound base/seal base/telemetry
-			base/version pki
+			base/version pki cli/startup/composeinit
 			routecompiler/gateways/routes apiserver/descriptors apiserver/satoken backup/restserver backup/sandbox
 			netns network/firewalld network/link network/nft runtime/shim cli/compose/traefik`,
 			// The model.
@@ -181,7 +182,7 @@ func Wherry() Rules {
 			"github.com/hashicorp/raft":             "raftstore raftstore/raftdisk raftstore/raftnet",
 			"github.com/opencontainers/runc":        "runtime/runc/libct",
 			"sigs.k8s.io/structured-merge-diff":     "apiserver/patch",
-			"github.com/compose-spec/compose-go":    "cli cli/compose/*",
+			"github.com/compose-spec/compose-go":    "cli cli/compose/* cli/startup/composeinit",
 			"k8s.io/dynamic-resource-allocation":    "api/expression scheduler health/problems",
 			"k8s.io/kubectl":                        "cli cli/startup",
 			"gopkg.in/natefinch/lumberjack.v2":      "apiserver/audit",
