@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"runtime/debug"
 	"syscall"
 	"time"
 
@@ -44,7 +43,9 @@ const stderrPath = "/proc/self/fd/2"
 // run runs the daemon until ctx ends, and then closes everything in reverse order. Pods keep
 // running.
 func run(ctx context.Context, c nodeconfig.Config) (err error) {
-	debug.SetGCPercent(40) // trade CPU time for a smaller heap
+	if os.Getenv("GOGC") == "" {
+		go daemon.TuneHeap(ctx, daemon.HeapConfig{Percent: 40, Headroom: 8 << 20, Every: 5 * time.Second, Rest: 2 << 20})
+	}
 	// Users other than root read what noded and its shims create for pods: /etc/hosts, cgroups, directories of hostPath
 	// volumes. Private files have explicit modes.
 	syscall.Umask(0o022)

@@ -241,6 +241,11 @@ func peerNamespaces(s *store.Snapshot, namespace string, peer networkingv1.Netwo
 
 // matcher returns a function that reports whether a selector selects a record. A missing selector selects all.
 func matcher(selector *metav1.LabelSelector) func(*api.Record) bool {
+	if selector != nil && len(selector.MatchExpressions) == 0 { // parsing would validate the labels again, which takes most of the time
+		return func(r *api.Record) bool {
+			return labels.ValidatedSetSelector(selector.MatchLabels).Matches(labels.Set(r.Index.Labels))
+		}
+	}
 	parsed, err := metav1.LabelSelectorAsSelector(cmp.Or(selector, &metav1.LabelSelector{}))
 	return func(r *api.Record) bool { return err == nil && parsed.Matches(labels.Set(r.Index.Labels)) }
 }
