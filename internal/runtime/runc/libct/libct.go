@@ -31,10 +31,8 @@ import (
 // libcontainer started.
 func Main() int {
 	if len(os.Args) == 2 && os.Args[1] == "init" {
-		goruntime.LockOSThread()                               // the signal mask belongs to the thread that will execute the program
-		if os.Getenv("_LIBCONTAINER_INITTYPE") == "standard" { // the init of an exec is in the container's root already
-			slowMonitor()
-		}
+		goruntime.LockOSThread() // the signal mask and the timer slack belong to the thread that will execute the program
+		setTimerSlack(usualSlack)
 		if err := resetSignals(); err != nil {
 			fmt.Fprintln(os.Stderr, "podrun:", err)
 			return 1
@@ -45,6 +43,7 @@ func Main() int {
 	// Namespaces belong to threads, so everything must run on this thread.
 	goruntime.LockOSThread()
 	slowMonitor()
+	setTimerSlack(monitorSlack)      // for the monitor of the init, which inherits it
 	_ = os.Setenv("GOMAXPROCS", "1") // for the init, which would otherwise stop its runtime to change the value
 	if len(os.Args) == 2 && os.Args[1] == shim.RunnerArg {
 		_ = serve() // noded needs no reason: it starts another runner
