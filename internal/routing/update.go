@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"maps"
 	"reflect"
+	"slices"
 )
 
 // Update is the difference between two Configs. In its maps, nil removes an entry.
@@ -98,5 +99,13 @@ func (r *Route) UnmarshalJSON(data []byte) error {
 	}
 	err := json.Unmarshal(data, (*fields)(r))
 	r.Unavailable = "the route uses a feature that this node's version lacks; upgrade the node"
+	return err
+}
+
+// UnmarshalJSON sorts the names, as Covers needs them. Older versions send and save them in any order.
+func (p *KeyPair) UnmarshalJSON(data []byte) error {
+	type fields KeyPair
+	err := json.Unmarshal(data, (*fields)(p))
+	slices.Sort(p.Names)
 	return err
 }

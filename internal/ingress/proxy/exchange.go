@@ -91,6 +91,8 @@ func (x *exchange) findListener(id portID) bool {
 	return true
 }
 
+var errNoCertificate = errors.New("the Gateway demands a client certificate, which only its port 443 can check")
+
 var errClientAddress = errors.New("the client's address is not allowed")
 
 // admit applies the route's steps that precede forwarding, in the order that routing.Route gives.
@@ -106,6 +108,8 @@ func (x *exchange) admit() bool {
 		return x.res.refuse(http.StatusInternalServerError, errors.New(r.Invalid))
 	case !r.allows(x.req.client):
 		return x.res.refuse(http.StatusForbidden, errClientAddress)
+	case x.sel.redirectsToHTTPS() && x.req.scheme == "https": // a proxy has ended TLS, so a redirect would loop
+		return x.res.refuse(http.StatusForbidden, errNoCertificate)
 	case x.sel.redirectsToHTTPS():
 		return x.res.redirect(http.StatusPermanentRedirect, "https://"+x.req.host+x.req.requestURI())
 	case x.sel.isPreflight():

@@ -469,7 +469,8 @@ func TestPortThatRedirectsIngressesServesOnlySolvers(t *testing.T) {
 	p.apply()
 	b.client = b.clientAt(1, false, nil)
 	for _, path := range []string{"/", challenges + "other"} {
-		equal(t, path, b.do("GET", "http://a.test"+path, nil, "X-Forwarded-Proto: https").Header.Get("Location"), "https://a.test"+path)
+		equal(t, path, b.get("http://a.test"+path).Header.Get("Location"), "https://a.test"+path)
+		equal(t, path+" by a proxy", b.do("GET", "http://a.test"+path, nil, "X-Forwarded-Proto: https").StatusCode, 403)
 	}
 	equal(t, "the solver", b.get("http://a.test"+challenges+"token").result(), "solver")
 	equal(t, "a listener's route", b.get("http://b.test").result(), "route")

@@ -60,7 +60,7 @@ func (g *Resolved) invalid() routes.Fault { return cmp.Or(g.refusal, g.unusable)
 // DemandsCertificates reports whether the Gateway's spec admits only clients with a certificate to HTTPS on a port.
 func (g *Resolved) DemandsCertificates(port int32) bool {
 	v := g.frontendValidation(port)
-	return v != nil && v.Mode != gatewayv1.AllowInsecureFallback
+	return v != nil && v.Mode != gatewayv1.AllowInsecureFallback && len(g.Declared[port]) > 0
 }
 
 func (m *Model) readGateways() {

@@ -426,6 +426,7 @@ func TestNoPortLeadsAroundClientCertificates(t *testing.T) {
 	const plain, https = "port: 80, protocol: HTTP", "port: 443, " + secure
 	for _, tt := range []struct{ name, mode, gateway, guest, own, want string }{
 		{"the Gateway's port 80", "AllowValidOnly", plain, plain, https, "443 80:redirect"},
+		{"HTTPS on another port", "AllowValidOnly", plain, plain, "port: 8443, " + secure, "80"},
 		{"optional certificates", "AllowInsecureFallback", plain, plain, https, "443 80"},
 		{"a guest's port 80", "AllowInsecureFallback", https, plain, https, "443"},
 		{"a displaced listener", "AllowValidOnly", plain, "port: 443, protocol: TLS, tls: {mode: Passthrough}", https, "80:redirect"},
