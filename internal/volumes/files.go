@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 	"unique"
 
@@ -93,11 +94,17 @@ func (f *Files) write(dir string, group *int64) error {
 		}
 	}
 	current, err := os.Readlink(filepath.Join(dir, dataLink))
+	if err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.EINVAL) { // EINVAL: it is no link
+		return err // clearOld would delete the current set
+	}
 	if err != nil || !f.same(beneath.Join(dir, current)) {
 		if err := clearOld(dir, current); err != nil { // the new set may need the room
 			return err
 		}
-		if current, err = f.replace(dir, group); err != nil {
+		current, err = f.replace(dir, group)
+		if f.Memory && errors.Is(err, syscall.ENOSPC) {
+			return fmt.Errorf("the pod still uses too many former versions of these files: restart it: %w", err)
+		} else if err != nil {
 			return err
 		}
 	}

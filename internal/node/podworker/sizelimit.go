@@ -46,11 +46,9 @@ func sizeLimits(p *podRecord, files podFiles, volumePaths map[string]string) (ou
 	}
 	for _, spec := range everyContainer(p.pod) {
 		dirs := byContainer[spec.Name]
-		if c := p.state.containers[spec.Name]; c != nil && c.current != nil {
+		if c := p.state.containers[spec.Name]; c != nil && c.current.running() {
 			dirs = append(dirs, c.current.Upper)
-			if c.current.running() { // the pod's limit has no room for the init containers that have ended
-				all = append(all, c.current.Upper)
-			}
+			all = append(all, c.current.Upper)
 		}
 		if limit := spec.Resources.Limits.StorageEphemeral(); limit.Sign() > 0 {
 			out = append(out, sizeLimit{dirs, limit.Value(), fmt.Sprintf("Container %s exceeded its local ephemeral storage limit %q. ",

@@ -104,13 +104,13 @@ func TestMountedFilesCountAsEphemeralStorage(t *testing.T) {
 	}
 }
 
-func TestEndedLayerCountsOnlyForItsContainer(t *testing.T) {
+func TestEndedLayerEvictsNoPod(t *testing.T) {
 	c := con("a", "serve")
 	c.Resources.Limits = corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse("64Ki")}
 	p := &podRecord{pod: podOf(corev1.RestartPolicyNever, c)}
 	p.state.containers = map[string]*container{"a": {current: &run{Container: runtime.Container{State: runtime.Exited, Upper: "/layer"}}}}
 	got := sizeLimits(p, newPodFiles("/pods", "/logs", p.pod), nil)
-	if !slices.Contains(got[0].dirs, "/layer") || slices.Contains(got[1].dirs, "/layer") {
-		t.Errorf("got the limits %v, want /layer only in the container's", got)
+	if slices.Contains(got[0].dirs, "/layer") || slices.Contains(got[1].dirs, "/layer") {
+		t.Errorf("got the limits %v, want none with /layer", got)
 	}
 }
