@@ -25,8 +25,8 @@ import (
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 	"k8s.io/kubectl/pkg/util/templates"
 
-	_ "github.com/wherry-project/wherry/internal/cli/startup" // both act before main
-	_ "github.com/wherry-project/wherry/internal/cli/startup/composeinit"
+	"github.com/wherry-project/wherry/internal/cli/startup"
+	_ "github.com/wherry-project/wherry/internal/cli/startup/composeinit" // acts before main
 )
 
 // AdminKubeconfig is the kubeconfig that every controld writes and renews. It is used if no other kubeconfig
@@ -44,7 +44,7 @@ func Main(version string, args []string) {
 	// As in kubectl's main: the level of -v must be set before the commands are
 	// created.
 	verbosity := cmd.GetLogVerbosity(args)
-	if len(args) > 1 && args[1] == "compose" { // -v belongs to `down`, or to a container's command
+	if startup.RunsCompose() { // -v belongs to `down`, or to a container's command
 		verbosity = "0"
 	}
 	logs.GlogSetter(verbosity) //nolint:errcheck // the flag itself reports an invalid level

@@ -33,7 +33,7 @@ type composeCommands struct {
 	*session
 	address string // --grpc-address
 	files   project.Options
-	// callsGRPC means that the command is sure to need that connection too, so that open need not wait for the first call.
+	// callsGRPC means that the command always calls gRPC, so open connects at once instead of at the first call.
 	callsGRPC bool
 }
 

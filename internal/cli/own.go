@@ -80,7 +80,7 @@ func runAlone(version string, streams genericiooptions.IOStreams, args []string)
 		options := rest.WarningWriterOptions{Deduplicate: true, Color: printers.AllowsColorOutput(streams.ErrOut)}
 		rest.SetDefaultWarningHandler(rest.NewWarningWriter(streams.ErrOut, options))
 	}
-	root.SetHelpFunc(func(*cobra.Command, []string) { ran = false })
+	root.SetHelpFunc(func(*cobra.Command, []string) { ran = false }) // a group of commands runs only to ask for its help
 	root.SetArgs(args[1:])
 	err = componentcli.RunNoErrOutput(root)
 	return ran, err

@@ -1,12 +1,16 @@
 package cli
 
 import (
+	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/kubectl/pkg/kuberc"
+
+	"github.com/wherry-project/wherry/internal/cli/startup"
 )
 
 func TestOwnCommandsHaveTheirNames(t *testing.T) {
@@ -42,5 +46,28 @@ func TestWhatNeedsKubectlDoesNotRunAlone(t *testing.T) {
 		if got := out.String() + errOut.String(); got != c.want || ran != (c.want != "") {
 			t.Errorf("%q with KUBERC=%q: ran is %v, with %q and the error %v; want the output %q", c.line, c.preferences, ran, got, err, c.want)
 		}
+	}
+}
+
+// TestMain is `wherry compose` if its arguments say so. Only a new process shows what package startup does to that command.
+func TestMain(m *testing.M) {
+	if startup.RunsCompose() {
+		Main("", os.Args)
+	}
+	m.Run()
+}
+
+func TestComposeHasHelpWithoutKubectlsTexts(t *testing.T) {
+	out, err := exec.CommandContext(t.Context(), "/proc/self/exe", "compose", "up", "--help").CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "--force-recreate") {
+		t.Errorf("got %v and %s, want the flags of up", err, out)
+	}
+}
+
+func TestComposeUsesOnlyRegisteredGroups(t *testing.T) {
+	out, err := exec.CommandContext(t.Context(), "sh", "-c",
+		`grep -rhoE '\.[A-Z][A-Za-z]+V[0-9]\w*\(\)' compose* history.go restore.go volume.go | sort -u`).Output()
+	if want := ".AppsV1()\n.BatchV1()\n.CoreV1()\n.NetworkingV1()\n"; err != nil || string(out) != want {
+		t.Errorf("the typed clients are %q, %v; package composeinit leaves only %q", out, err, want)
 	}
 }

@@ -15,7 +15,6 @@ var blank = []struct{ path, dir string }{
 	{"time/tzdata", "cmd/"},
 	{"github.com/opencontainers/runc/libcontainer/nsenter", "internal/runtime/runc/libct"},
 	{"github.com/opencontainers/cgroups/devices", "internal/runtime/runc/libct"},
-	{Module + "/internal/cli/startup", "internal/cli"},
 	{Module + "/internal/cli/startup/composeinit", "internal/cli"},
 }
 

@@ -95,3 +95,20 @@ func TestMistypedTagNeedsNoLogin(t *testing.T) {
 		t.Errorf("the error is %q, want the image and no login", got)
 	}
 }
+
+func TestUnchangedUpPrintsTheURLsThatRemain(t *testing.T) {
+	t.Parallel()
+	const file = `services: {web: {image: app, labels: {traefik.http.routers.a.rule: 'Host("a.example")'}}}`
+	w := newFixture(t)
+	w.up(file, UpOptions{})
+	w.output.Reset()
+	w.up(file, UpOptions{})
+	if want := "Running\n Service web  http://a.example/\n"; !strings.HasSuffix(w.output.String(), want) {
+		t.Errorf("the output is %q, want the end %q", &w.output, want)
+	}
+	w.output.Reset()
+	w.up("services: {web: {image: app}}", UpOptions{})
+	if strings.Contains(w.output.String(), "a.example") {
+		t.Errorf("the output %q has the URL of a removed route", &w.output)
+	}
+}

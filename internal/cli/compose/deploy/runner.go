@@ -108,7 +108,7 @@ func (r *runner) prune(ctx context.Context, s *state, wanted []*object, staying 
 		isSupport := !isWorkload(o) && r.scope.owns(o) && wasCreatedByUp(o) && len(o.GetOwnerReferences()) == 0
 		staysWithData := k.kind == secretKind && k.name == filesSecret
 		if isSupport && !isWanted && !staysWithData && !staying.need(o) {
-			delete(s.objects, k)
+			delete(s.objects, k) // or Up would print its URL
 			g.Go(func() error { return r.delete(ctx, o) })
 		}
 	}

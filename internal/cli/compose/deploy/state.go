@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"sync"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
@@ -51,7 +52,7 @@ func convert(from, to any) error {
 		return err
 	}
 	if fields, ok := to.(*map[string]any); ok {
-		return kubejson.Unmarshal(text, fields) // keeps integers, but would analyze each Go type a second time
+		return kubejson.Unmarshal(text, fields) // package json would turn integers into floats
 	}
 	return json.Unmarshal(text, to)
 }
@@ -81,6 +82,7 @@ func isCopy(o *object) bool { return o.GetLabels()[projects.CreatedLabel] != "" 
 
 // state is what the cluster has in the project's namespace, whoever has created it.
 type state struct {
+	readAt    time.Time
 	namespace *corev1.Namespace // nil if it does not exist
 	stored    *corev1.ConfigMap // the record's; nil if it does not exist
 	record    record

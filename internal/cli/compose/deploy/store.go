@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
@@ -31,7 +32,7 @@ type stateStore struct {
 
 // read reads the state, and checks that the namespace is the project's. Without kinds, it reads all kinds.
 func (p *stateStore) read(ctx context.Context, kinds ...string) (*state, error) {
-	s := &state{objects: map[key]*object{}, claims: map[string]*corev1.PersistentVolumeClaim{}}
+	s := &state{readAt: time.Now(), objects: map[key]*object{}, claims: map[string]*corev1.PersistentVolumeClaim{}}
 	core := p.kube.CoreV1()
 	g, reading := errgroup.WithContext(ctx)
 	g.Go(func() (err error) {

@@ -184,7 +184,7 @@ type rollout struct {
 	data     *dataPlan
 	update   *updatePlan
 
-	// unchanged means that there was nothing to write or to wait for, so that the state is still that of the cluster.
+	// unchanged means that there was nothing to write or to wait for.
 	unchanged bool
 }
 

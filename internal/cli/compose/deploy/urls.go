@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -55,7 +56,7 @@ func (e entrances) urls(pod *corev1.Pod) (urls []string) {
 // outcome returns the containers of the services that the rollout has started.
 func (p *rollout) outcome(ctx context.Context, services []string) (_ []Container, err error) {
 	now := p.state
-	if !p.unchanged {
+	if !p.unchanged || time.Since(p.readAt) > time.Second { // a pull or a question may have taken minutes
 		if now, err = p.store.readWithEntrances(ctx); err != nil {
 			return nil, err
 		}

@@ -7,16 +7,16 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
+	"time"
 
 	"github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/consts"
-	"github.com/compose-spec/compose-go/v2/schema"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
@@ -34,6 +34,7 @@ type validation struct {
 	// identity has what selects the project's files and its name.
 	identity  []byte
 	variables map[string]string
+	began     time.Time
 	// current means that nothing has changed since.
 	current bool
 }
@@ -48,6 +49,7 @@ func lastValidation(dir string, options *cli.ProjectOptions) *validation {
 	identity := fmt.Appendf(nil, "%q %q %q %q", here, options.ConfigPaths, options.WorkingDir, name)
 	v := &validation{
 		path:      filepath.Join(dir, fmt.Sprintf("validated-%02x.json", sha256.Sum256(identity)[0])),
+		began:     time.Now(),
 		identity:  identity,
 		variables: maps.Clone(options.Environment), // the loader adds to them
 	}
@@ -58,10 +60,10 @@ func lastValidation(dir string, options *cli.ProjectOptions) *validation {
 	return v
 }
 
-// digest hashes all that the validation depends on: the schema, the files, and each variable whose name occurs in a file.
+// digest hashes all that the validation depends on: the loader, the files, and each variable whose name occurs in a file.
 func (v *validation) digest() (string, error) {
 	hash := sha256.New()
-	fmt.Fprintln(hash, crc32.ChecksumIEEE([]byte(schema.Schema)), string(v.identity))
+	fmt.Fprintln(hash, loaderVersion(), string(v.identity))
 	names := slices.Sorted(maps.Keys(v.variables))
 	for _, file := range v.Files {
 		text, err := readRegular(file)
@@ -76,6 +78,17 @@ func (v *validation) digest() (string, error) {
 		}
 	}
 	return fmt.Sprintf("%x", hash.Sum(nil)), nil
+}
+
+func loaderVersion() string {
+	if build, ok := debug.ReadBuildInfo(); ok {
+		for _, module := range build.Deps {
+			if module.Path == "github.com/compose-spec/compose-go/v2" {
+				return module.Version
+			}
+		}
+	}
+	return ""
 }
 
 // readRegular refuses to read a pipe, whose content belongs to the loader.
@@ -99,6 +112,11 @@ func (v *validation) save(in *inputs, warnings []string) (err error) {
 	v.Warnings = warnings
 	if v.Digest, err = v.digest(); err != nil {
 		return err
+	}
+	for _, file := range v.Files {
+		if info, err := os.Stat(file); err == nil && info.ModTime().After(v.began) {
+			return fmt.Errorf("%s has changed while it was loaded", file)
+		}
 	}
 	text, err := json.Marshal(v)
 	if err != nil {

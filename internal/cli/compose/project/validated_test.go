@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -84,6 +85,18 @@ func TestPipeIsAlwaysValidated(t *testing.T) {
 	fmt.Fprint(to, "services: {web: {image: web}}")
 	to.Close()
 	o.Files = []string{fmt.Sprint("/dev/fd/", from.Fd())}
+	load(t, o)
+	if entries, err := os.ReadDir(o.CacheDir); len(entries) != 0 || err != nil {
+		t.Errorf("the cache has %v, %v; want no entry", entries, err)
+	}
+}
+
+func TestFileThatChangesDuringTheLoadIsNotCached(t *testing.T) {
+	enter(t, map[string]string{"compose.yaml": "services: {web: {image: web}}"})
+	if err := os.Chtimes("compose.yaml", time.Time{}, time.Now().Add(time.Hour)); err != nil {
+		t.Fatal(err)
+	}
+	o := Options{CacheDir: t.TempDir()}
 	load(t, o)
 	if entries, err := os.ReadDir(o.CacheDir); len(entries) != 0 || err != nil {
 		t.Errorf("the cache has %v, %v; want no entry", entries, err)
