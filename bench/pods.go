@@ -76,6 +76,8 @@ func (b *bench) pods(ctx context.Context) error {
 		both := func(s samples) string { return fmt.Sprintf("%s (%s)", s.p50(), s.p99()) }
 		ways.add(name, both(created), both(bound), both(alone))
 	}
+	defer b.out.show(ways)
+	defer b.out.show(t) // first, and with the note below
 	for _, size := range sizes {
 		err = errors.Join(err, b.beds[size].clearPods(ctx))
 	}
@@ -87,8 +89,6 @@ func (b *bench) pods(ctx context.Context) error {
 		return err
 	}
 	t.note("Taking turns with the floor on one node, Wherry ÷ floor is %v, %s.", ratio, goal(ratio.Middle <= 1.4, "≤ 1.4"))
-	b.out.show(t)
-	b.out.show(ways)
 	return nil
 }
 

@@ -29,7 +29,7 @@ type step struct {
 }
 
 // warmUps returns the number of rounds before those that count. The last warm-up counts the system calls, which slows them down.
-// In a long step, the work of a first time hardly changes that count.
+// A long step needs no round before that, because its one-time work is negligible.
 func (c counts) warmUps(rounds int) int {
 	if rounds <= c.few {
 		return 1
