@@ -44,7 +44,8 @@ func TestWhatNeedsKubectlDoesNotRunAlone(t *testing.T) {
 		in.WriteString("services: {web: {image: web}}")
 		ran, err := runAlone("", streams, strings.Fields("wherry "+c.line))
 		if got := out.String() + errOut.String(); got != c.want || ran != (c.want != "") {
-			t.Errorf("%q with KUBERC=%q: ran is %v, with %q and the error %v; want the output %q", c.line, c.preferences, ran, got, err, c.want)
+			t.Errorf("%q with KUBERC=%q: ran is %v, with %q and the error %v; want the output %q",
+				c.line, c.preferences, ran, got, err, c.want)
 		}
 	}
 }
@@ -67,7 +68,7 @@ func TestComposeHasHelpWithoutKubectlsTexts(t *testing.T) {
 func TestComposeUsesOnlyRegisteredGroups(t *testing.T) {
 	out, err := exec.CommandContext(t.Context(), "sh", "-c",
 		`grep -rhoE '\.[A-Z][A-Za-z]+V[0-9]\w*\(\)' compose* history.go restore.go volume.go | sort -u`).Output()
-	if want := ".AppsV1()\n.BatchV1()\n.CoreV1()\n.NetworkingV1()\n"; err != nil || string(out) != want {
-		t.Errorf("the typed clients are %q, %v; package composeinit leaves only %q", out, err, want)
+	if want := ".AppsV1()\n.BatchV1()\n.CoreV1()\n"; err != nil || string(out) != want {
+		t.Errorf("the typed clients are %q, %v; want %q, or check that package composeinit keeps the others", out, err, want)
 	}
 }

@@ -53,7 +53,8 @@ services:
 		ports: ["127.0.0.1:8080:80"]
 		labels: {traefik.http.routers.a.rule: 'Host("a.example")', traefik.http.routers.a.tls: "true"}
 `, UpOptions{})
-	if want := "Started\n Service web  https://a.example/\n Service web  http://127.0.0.1:8080\n"; !strings.HasSuffix(w.output.String(), want) {
+	want := "Started\n Service web  https://a.example/\n Service web  http://127.0.0.1:8080\n"
+	if !strings.HasSuffix(w.output.String(), want) {
 		t.Errorf("the output is %q, want the end %q", &w.output, want)
 	}
 }
