@@ -34,23 +34,19 @@ type stateStore struct {
 func (p *stateStore) read(ctx context.Context, kinds ...string) (*state, error) {
 	s := &state{readAt: time.Now(), objects: map[key]*object{}, claims: map[string]*corev1.PersistentVolumeClaim{}}
 	core := p.kube.CoreV1()
-	g, reading := errgroup.WithContext(ctx)
-	g.Go(func() (err error) {
-		s.namespace, err = optional(core.Namespaces().Get(reading, p.scope.namespace, metav1.GetOptions{}))
-		return err
-	})
+	var g errgroup.Group // cancels nothing, because client-go logs each cancelled response
 	if len(kinds) == 0 {
 		kinds = slices.Collect(maps.Keys(resources))
 	}
 	for _, kind := range kinds {
-		g.Go(func() error { return p.list(reading, s, kind) })
+		g.Go(func() error { return p.list(ctx, s, kind) })
 	}
 	g.Go(func() (err error) {
-		s.stored, err = optional(core.ConfigMaps(p.scope.namespace).Get(reading, projects.RecordName, metav1.GetOptions{}))
+		s.stored, err = optional(core.ConfigMaps(p.scope.namespace).Get(ctx, projects.RecordName, metav1.GetOptions{}))
 		return err
 	})
 	g.Go(func() error {
-		list, err := core.PersistentVolumeClaims(p.scope.namespace).List(reading, metav1.ListOptions{})
+		list, err := core.PersistentVolumeClaims(p.scope.namespace).List(ctx, metav1.ListOptions{})
 		if err != nil {
 			return err
 		}
@@ -60,12 +56,14 @@ func (p *stateStore) read(ctx context.Context, kinds ...string) (*state, error) 
 		return nil
 	})
 	g.Go(func() (err error) {
-		s.pods, err = p.readPods(reading)
+		s.pods, err = p.readPods(ctx)
 		return err
 	})
-	if err := g.Wait(); err != nil {
+	namespace, err := optional(core.Namespaces().Get(ctx, p.scope.namespace, metav1.GetOptions{}))
+	if err := cmp.Or(err, g.Wait()); err != nil { // a user without any rights always gets the same error
 		return nil, err
 	}
+	s.namespace = namespace
 	if err := p.checkNamespace(s); err != nil {
 		return nil, err
 	}
