@@ -10,7 +10,7 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-func TestUserWithoutRightsHearsOfTheNamespace(t *testing.T) {
+func TestUserWithoutRightsGetsTheNamespacesError(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
 	defer server.Close()
 	p := New(Config{Name: "shop", Namespace: "shop", Kube: kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL, QPS: -1})})
