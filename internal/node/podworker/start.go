@@ -232,6 +232,14 @@ func oomMessage(pod *corev1.Pod, spec *corev1.Container, has *corev1.ResourceReq
 	return text + "it has no limit, and the node had no memory left for pods"
 }
 
+// resetsBackOff reports whether the back-off starts over after a retired run.
+func (r *run) resetsBackOff(pod *corev1.Pod) bool {
+	length := r.FinishedAt.Sub(r.StartedAt)
+	lostAfterAWhile := r.reason == lostReason && length.Abs() > lostRun // a machine without a battery boots with an earlier time
+	finishedTask := projects.IsContainer(pod) && r.ExitCode == 0 && length >= goodTask
+	return length >= goodRun || lostAfterAWhile || finishedTask
+}
+
 // scheduleRestart updates the back-off after the newest run ended: it counts from the end of the run and
 // grows with each consecutive failure.
 func (s *starter) scheduleRestart(p *podRecord, c *container) {
@@ -247,10 +255,7 @@ func (s *starter) scheduleRestart(p *podRecord, c *container) {
 		s.report(p)
 		return
 	}
-	length := r.FinishedAt.Sub(r.StartedAt)
-	lostAfterAWhile := r.State == runtime.Lost && length > lostRun
-	finishedTask := projects.IsContainer(p.pod) && r.ExitCode == 0 && length >= goodTask
-	if length >= goodRun || lostAfterAWhile || finishedTask {
+	if r.resetsBackOff(p.pod) {
 		c.fails = 0
 	}
 	delay := restartDelay(p.pod, c.fails, p.state.maxBackOff)

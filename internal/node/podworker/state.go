@@ -387,6 +387,9 @@ func (c *container) resume(pod *corev1.Pod, maxBackOff time.Duration) {
 	}
 	if c.current != nil && c.current.reason != nodeShutdown {
 		c.fails = min(c.starts, maxFails)
+		if c.current.resetsBackOff(pod) {
+			c.fails = 1
+		}
 		c.retryAt = c.current.FinishedAt.Add(restartDelay(pod, c.fails-1, maxBackOff))
 	}
 }

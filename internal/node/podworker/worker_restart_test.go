@@ -8,6 +8,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/runtime"
 )
@@ -152,6 +153,35 @@ func TestRebootsAreNoFailures(t *testing.T) {
 			b.is(p, fmt.Sprintf("Running Ready | a Running last ContainerStatusUnknown/137 #%d ready", n))
 		}
 	})
+}
+
+// The restart count of an old pod says nothing about its last run.
+func TestEarlierRestartsDelayNoBoot(t *testing.T) {
+	at := func(d time.Duration) metav1.Time { return metav1.NewTime(time.Now().Add(d)) }
+	endedAfter := func(length time.Duration, reason string) corev1.ContainerState {
+		end := &corev1.ContainerStateTerminated{Reason: reason, ExitCode: 137, StartedAt: at(-length), FinishedAt: at(0)}
+		return corev1.ContainerState{Terminated: end}
+	}
+	for name, state := range map[string]func() corev1.ContainerState{
+		"the clock is behind": func() corev1.ContainerState {
+			return corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: at(30 * time.Minute)}}
+		},
+		"the power fails during a boot":    func() corev1.ContainerState { return endedAfter(time.Minute, lostReason) },
+		"the power fails after a long run": func() corev1.ContainerState { return endedAfter(goodRun, "Error") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+				p.Status.Phase = corev1.PodRunning
+				p.Status.StartTime = new(at(-time.Hour))
+				p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "a", RestartCount: 9, State: state()}}
+				b.reboot(p)
+				if got := b.status(p).ContainerStatuses[0]; got.State.Running == nil || got.RestartCount != 10 {
+					t.Errorf("the container is %v after %d restarts, want running after 10", &got.State, got.RestartCount)
+				}
+			})
+		})
+	}
 }
 
 func TestAddressStays(t *testing.T) {
