@@ -51,7 +51,6 @@ func (p *pair) measureLivedIn(ctx context.Context) {
 		s.shutDown(ctx)
 	}
 	p.inTurns(ctx, "boot", p.few, func(s *system, ctx context.Context, _ int) {
-		s.check(pause(ctx, time.Second)) // the start times of containers are whole seconds
 		s.boot(ctx)
 		s.retry(ctx, func() error { _, err := s.try(ctx, 0, "GET", "/readyz", ""); return err })
 		s.watch(ctx, defaultPods)

@@ -69,6 +69,9 @@ func (s *system) untilPowerOff(ctx context.Context) context.Context {
 
 // boot powers the host on and starts the system.
 func (s *system) boot(ctx context.Context) {
+	// No real machine is back within a second. Wherry would take its newest containers for crashed, and their start times,
+	// which are whole seconds, would not tell the boots apart.
+	s.check(pause(ctx, time.Second))
 	ctx = s.untilPowerOff(ctx)
 	s.seen = map[string]time.Time{}
 	s.check(s.bed.PowerOn(ctx, s.host))
