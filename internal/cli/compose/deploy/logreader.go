@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -105,17 +106,23 @@ func (l *logReader) copyEnded(ctx context.Context, pod endedpods.Pod, c instance
 
 func (l *logReader) printLines(stream io.Reader, c instance, o LogOptions, prefix string) error {
 	lines := bufio.NewReaderSize(stream, maxLine)
+	var batch []string // lines that have arrived together share a write
 	for {
 		data, err := lines.ReadSlice('\n')
 		line, shown := o.cut(strings.TrimSuffix(string(data), "\n"))
 		if !shown {
-			return nil
+			return l.out.printLog(batch...)
 		}
 		if len(data) > 0 {
-			if err := l.out.printLog(prefix + line); err != nil {
-				return err
-			}
+			batch = append(batch, prefix+line)
 		}
+		if hasLine(lines) {
+			continue
+		}
+		if err := l.out.printLog(batch...); err != nil {
+			return err
+		}
+		batch = batch[:0]
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
@@ -123,6 +130,12 @@ func (l *logReader) printLines(stream io.Reader, c instance, o LogOptions, prefi
 			return fmt.Errorf("read the log of %s: %w", c.shortName(c.index), err)
 		}
 	}
+}
+
+// hasLine reports whether r can return a line without waiting.
+func hasLine(r *bufio.Reader) bool {
+	buffered, _ := r.Peek(r.Buffered()) // cannot fail
+	return bytes.IndexByte(buffered, '\n') >= 0
 }
 
 func (l *logReader) copyInBackground(ctx context.Context, g *sync.WaitGroup, c instance, o LogOptions, prefix string) chan struct{} {

@@ -49,10 +49,13 @@ func (p *printer) reportService(w *workload, s service, event string) {
 	}
 }
 
-func (p *printer) printLog(line string) error {
+func (p *printer) printLog(lines ...string) error {
+	if len(lines) == 0 {
+		return nil
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_, err := io.WriteString(p.stdout, line+"\n")
+	_, err := io.WriteString(p.stdout, strings.Join(lines, "\n")+"\n")
 	return err
 }
 
