@@ -103,8 +103,22 @@ func (c *composeCommands) withFile(
 	})
 }
 
-// withName is withFile for a command for which the project's name is enough. The file is then nil.
+// withName is withFile for a command that needs only the project's name.
 func (c *composeCommands) withName(
+	services func(args []string) []string, f func(context.Context, *deploy.Project, []string) error,
+) func(*cobra.Command, []string) error {
+	return run(func(ctx context.Context, args []string) error {
+		c.files.NameOnly = true
+		load := func() (string, error) {
+			name, _, err := c.findName(ctx, services(args))
+			return name, err
+		}
+		return c.open(ctx, load, func(p *deploy.Project) error { return f(ctx, p, args) })
+	})
+}
+
+// withFileIfAny is withFile for a command that also works with the project's name alone. The file is then nil.
+func (c *composeCommands) withFileIfAny(
 	services func(args []string) []string, f func(context.Context, *deploy.Project, *project.Project, []string) error,
 ) func(*cobra.Command, []string) error {
 	return run(func(ctx context.Context, args []string) error {

@@ -15,7 +15,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/filecopy"
 	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
-	"github.com/wherry-project/wherry/internal/cli/compose/project"
 )
 
 // copyJob is one `wherry compose cp`. A local path may be "-", for an archive on a standard stream.
@@ -47,7 +46,7 @@ func (c *composeCommands) cp() *cobra.Command {
 		}
 		return nil
 	}
-	cmd.RunE = c.withName(servicesOfCopy, func(ctx context.Context, p *deploy.Project, _ *project.Project, args []string) error {
+	cmd.RunE = c.withName(servicesOfCopy, func(ctx context.Context, p *deploy.Project, args []string) error {
 		var from, to string
 		from, job.source.Path = splitService(args[0])
 		to, job.destination = splitService(args[1])

@@ -73,7 +73,7 @@ func (c *composeCommands) exec() *cobra.Command {
 	f.add(cmd)
 	detach := cmd.Flags().BoolP("detach", "d", false, "return when the command has started, and discard its output")
 	index := cmd.Flags().Int("index", 1, "container of a service with several")
-	cmd.RunE = c.withName(firstArgument, func(ctx context.Context, p *deploy.Project, _ *project.Project, args []string) error {
+	cmd.RunE = c.withName(firstArgument, func(ctx context.Context, p *deploy.Project, args []string) error {
 		containers, err := p.Running(ctx, args[0], *index)
 		if err != nil {
 			return err

@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
-	"github.com/wherry-project/wherry/internal/cli/compose/project"
 )
 
 // statesOf returns the states that the values of --filter select.
@@ -65,7 +64,7 @@ func (c *composeCommands) port() *cobra.Command {
 		Args:  cobra.ExactArgs(2),
 	}
 	protocol := cmd.Flags().String("protocol", "tcp", "tcp or udp")
-	cmd.RunE = c.withName(firstArgument, func(ctx context.Context, p *deploy.Project, _ *project.Project, args []string) error {
+	cmd.RunE = c.withName(firstArgument, func(ctx context.Context, p *deploy.Project, args []string) error {
 		address, err := p.PublishedAt(ctx, args[0], args[1]+"/"+strings.ToLower(*protocol))
 		if err == nil {
 			fmt.Fprintln(c.Out, address)

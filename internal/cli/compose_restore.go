@@ -40,7 +40,7 @@ func (c *composeCommands) history() *cobra.Command {
 		Args:  cobra.MaximumNArgs(1),
 	}
 	output := historyOutputFlag(cmd)
-	cmd.RunE = c.withName(noArguments, func(ctx context.Context, p *deploy.Project, _ *project.Project, args []string) error {
+	cmd.RunE = c.withName(noArguments, func(ctx context.Context, p *deploy.Project, args []string) error {
 		return c.withHistory(termsOf(p.Config), func(client wherryv1.HistoryClient) error {
 			return c.printProjectHistory(ctx, client, p.Namespace, args, *output)
 		})
@@ -62,7 +62,7 @@ func (c *composeCommands) restore() *cobra.Command {
 	}
 	r := &restoring{console: c.console}
 	r.addFlags(cmd)
-	cmd.RunE = c.withName(noArguments, func(ctx context.Context, p *deploy.Project, file *project.Project, args []string) error {
+	cmd.RunE = c.withFileIfAny(noArguments, func(ctx context.Context, p *deploy.Project, file *project.Project, args []string) error {
 		dir, err := filepath.Abs(c.files.Directory)
 		if err != nil {
 			return err

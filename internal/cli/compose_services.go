@@ -14,7 +14,6 @@ import (
 	"golang.org/x/term"
 
 	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
-	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
@@ -25,7 +24,7 @@ func (c *composeCommands) stop() *cobra.Command {
 		Long:  "Stop services until `start` or `up`. They keep their logs and their files.",
 	}
 	grace := graceFlag(cmd)
-	cmd.RunE = c.withName(allArguments, func(ctx context.Context, p *deploy.Project, _ *project.Project, services []string) error {
+	cmd.RunE = c.withName(allArguments, func(ctx context.Context, p *deploy.Project, services []string) error {
 		return p.Stop(ctx, services, grace())
 	})
 	return cmd
@@ -35,7 +34,7 @@ func (c *composeCommands) start() *cobra.Command {
 	return &cobra.Command{
 		Use:   "start [SERVICE…]",
 		Short: "Start stopped services, as the last `up` has left them",
-		RunE: c.withName(allArguments, func(ctx context.Context, p *deploy.Project, _ *project.Project, services []string) error {
+		RunE: c.withName(allArguments, func(ctx context.Context, p *deploy.Project, services []string) error {
 			return p.Start(ctx, services)
 		}),
 	}
@@ -49,7 +48,7 @@ func (c *composeCommands) restart() *cobra.Command {
 	}
 	grace := graceFlag(cmd)
 	noDeps := cmd.Flags().Bool("no-deps", false, "do not restart the services whose depends_on asks for it")
-	cmd.RunE = c.withName(allArguments, func(ctx context.Context, p *deploy.Project, _ *project.Project, services []string) error {
+	cmd.RunE = c.withName(allArguments, func(ctx context.Context, p *deploy.Project, services []string) error {
 		return p.Restart(ctx, services, !*noDeps, grace())
 	})
 	return cmd
@@ -67,7 +66,7 @@ func (c *composeCommands) rm() *cobra.Command {
 	f.StringVar(c.flags.APIServer, "server", "", "") // frees the letter of kubectl's flag
 	f.Lookup("server").Hidden = true
 	stop := f.BoolP("stop", "s", false, "stop the services first")
-	cmd.RunE = c.withName(allArguments, func(ctx context.Context, p *deploy.Project, _ *project.Project, services []string) error {
+	cmd.RunE = c.withName(allArguments, func(ctx context.Context, p *deploy.Project, services []string) error {
 		if *stop {
 			if err := p.Stop(ctx, services, nil); err != nil {
 				return err
@@ -96,7 +95,7 @@ func (c *composeCommands) ps() *cobra.Command {
 		}
 		return checkChoice("format", *format, "table", "json")
 	}
-	cmd.RunE = c.withName(allArguments, func(ctx context.Context, p *deploy.Project, _ *project.Project, services []string) error {
+	cmd.RunE = c.withName(allArguments, func(ctx context.Context, p *deploy.Project, services []string) error {
 		rows, err := p.Containers(ctx, services)
 		if err != nil {
 			return err
@@ -240,7 +239,7 @@ func (c *composeCommands) logs() *cobra.Command {
 		o.Until, err = parseLogTime("until", *until)
 		return err
 	}
-	cmd.RunE = c.withName(allArguments, func(ctx context.Context, p *deploy.Project, _ *project.Project, services []string) error {
+	cmd.RunE = c.withName(allArguments, func(ctx context.Context, p *deploy.Project, services []string) error {
 		o.Services = services
 		o.Color = !noColor && c.hasColors()
 		if !*follow {

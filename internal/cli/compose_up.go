@@ -264,7 +264,7 @@ func (c *composeCommands) down() *cobra.Command {
 	f.BoolVar(&o.RemoveOrphans, "remove-orphans", false, "also remove the services that the file no longer has")
 	f.BoolVarP(&o.Yes, "yes", "y", false, "do not ask before data go to the trash")
 	grace := graceFlag(cmd)
-	cmd.RunE = c.withName(allArguments, func(ctx context.Context, p *deploy.Project, file *project.Project, services []string) error {
+	cmd.RunE = c.withFileIfAny(allArguments, func(ctx context.Context, p *deploy.Project, file *project.Project, services []string) error {
 		o.Grace = grace()
 		if file != nil {
 			o.Services = append([]string{}, file.ServiceNames()...)

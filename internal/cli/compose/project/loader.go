@@ -56,6 +56,8 @@ func (w *warnings) all() []string {
 	return slices.Clone(w.texts)
 }
 
+func (w *warnings) distinct() []string { return slices.Compact(slices.Sorted(slices.Values(w.all()))) }
+
 // parseRaw reads an env_file with `format: raw`, whose values have neither quotes nor variables.
 func parseRaw(r io.Reader, file string, vars map[string]string, lookup func(string) (string, bool)) error {
 	lines := bufio.NewScanner(r)

@@ -37,6 +37,8 @@ type Options struct {
 	Stdin   io.Reader
 	// CacheDir, unless it is empty, is where Load notes which files it has validated.
 	CacheDir string
+	// NameOnly means that the caller needs only the project's Name and Warnings. Unchanged files are then not parsed.
+	NameOnly bool
 }
 
 // Project is a loaded project. Its paths are absolute, and env_file and label_file are resolved.
@@ -83,6 +85,12 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := checkServices(loaded, o.Services); err != nil {
+		return nil, err
+	}
+	if o.NameOnly {
+		return &Project{Project: &types.Project{Name: loaded.Name}, Warnings: said.distinct()}, nil
+	}
 	envFiles := envFilesOf(loaded)
 	for _, s := range loaded.AllServices() {
 		in.add(s.LabelFiles...)
@@ -116,7 +124,7 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 		EnvFiles:    envFiles,
 		Inputs:      read,
 		Loaded:      o.loadedFiles(loaded, read, envFiles),
-		Warnings:    slices.Compact(slices.Sorted(slices.Values(said.all()))),
+		Warnings:    said.distinct(),
 		Home:        home,
 		SelfNamed:   !o.hasChosenName(loaded.Name, home),
 	}, nil
@@ -250,27 +258,35 @@ func (o Options) load(ctx context.Context, in *inputs, sources writtenSources, s
 		in.add(options.ConfigPaths...)
 	}
 	last = lastValidation(o.CacheDir, options)
+	if last.current {
+		said.add(last.Warnings...)
+		if o.NameOnly {
+			return last.outline(), nil
+		}
+	}
 	earlier := len(said.all())
 	loaded, err := options.LoadProject(ctx)
 	if err != nil {
 		return nil, errors.Join(misspelt(slices.Sorted(maps.Keys(in.dirsOf))), err)
 	}
-	if last.current {
-		said.add(last.Warnings...)
-	} else {
-		_ = last.save(in, said.all()[earlier:]) // a home directory may be full or read-only
+	if !last.current {
+		_ = last.save(loaded, in, said.all()[earlier:]) // a home directory may be full or read-only
 	}
 	return loaded, nil
 }
 
-// resolve enables the named services, and reads the files with the variables and labels of all enabled services.
-func resolve(p *types.Project, services []string) (*types.Project, error) {
+func checkServices(p *types.Project, services []string) error {
 	all := p.AllServices()
 	for _, name := range services {
 		if _, ok := all[name]; !ok {
-			return nil, fmt.Errorf("no such service: %s", name)
+			return fmt.Errorf("no such service: %s", name)
 		}
 	}
+	return nil
+}
+
+// resolve enables the named services, and reads the files with the variables and labels of all enabled services.
+func resolve(p *types.Project, services []string) (*types.Project, error) {
 	p, err := p.WithServicesEnabled(services...)
 	if err != nil {
 		return nil, err

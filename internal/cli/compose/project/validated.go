@@ -17,6 +17,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/consts"
+	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
@@ -29,6 +30,9 @@ type validation struct {
 	Digest string
 	// Warnings has the loader's warnings, some of which it prints only while it validates.
 	Warnings []string
+	// Name is the project's name, and Services has the services of all profiles.
+	Name     string
+	Services []string
 
 	path string // empty without a cache
 	// identity has what selects the project's files and its name.
@@ -53,11 +57,20 @@ func lastValidation(dir string, options *cli.ProjectOptions) *validation {
 		identity:  identity,
 		variables: maps.Clone(options.Environment), // the loader adds to them
 	}
-	if text, err := os.ReadFile(v.path); err == nil && json.Unmarshal(text, v) == nil {
+	if text, err := os.ReadFile(v.path); err == nil && json.Unmarshal(text, v) == nil && v.Name != "" {
 		digest, err := v.digest()
 		v.current = err == nil && digest == v.Digest
 	}
 	return v
+}
+
+// outline returns a project that has only its name and the names of its services.
+func (v *validation) outline() *types.Project {
+	p := &types.Project{Name: v.Name, Services: types.Services{}}
+	for _, name := range v.Services {
+		p.Services[name] = types.ServiceConfig{Name: name}
+	}
+	return p
 }
 
 // digest hashes all that the validation depends on: the loader, the files, and each variable whose name occurs in a file.
@@ -104,12 +117,14 @@ func readRegular(file string) ([]byte, error) {
 }
 
 // save notes that the loader has validated the project.
-func (v *validation) save(in *inputs, warnings []string) (err error) {
+func (v *validation) save(p *types.Project, in *inputs, warnings []string) (err error) {
 	if v.path == "" {
 		return nil
 	}
 	v.Files = slices.Concat(slices.Sorted(maps.Keys(in.dirsOf)), in.sorted(), joinEach(in.dirs, ".env"))
 	v.Warnings = warnings
+	v.Name = p.Name
+	v.Services = slices.Sorted(maps.Keys(p.AllServices()))
 	if v.Digest, err = v.digest(); err != nil {
 		return err
 	}

@@ -50,6 +50,50 @@ func TestUnchangedProjectIsValidatedOnce(t *testing.T) {
 	}
 }
 
+func TestNameOfUnchangedProjectNeedsNoParsing(t *testing.T) {
+	o, first := enterValidated(t)
+	parsing := testing.AllocsPerRun(1, func() { load(t, o) })
+	o.NameOnly = true
+	if got := testing.AllocsPerRun(1, func() { load(t, o) }); got > parsing/3 {
+		t.Errorf("the name takes %v allocations, and the project %v; want less than a third", got, parsing)
+	}
+	if got := load(t, o); got.Name != first.Name || !slices.Equal(got.Warnings, first.Warnings) {
+		t.Errorf("got %q with the warnings %q, want %q with %q", got.Name, got.Warnings, first.Name, first.Warnings)
+	}
+}
+
+// A stale name would make `stop` and `rm` act on another project.
+func TestCachedNameFollowsItsSources(t *testing.T) {
+	const services = "services: {web: {image: web, profiles: [rare]}}"
+	enter(t, map[string]string{"compose.yaml": "name: ${STAGE:-first}\n" + services})
+	cache := t.TempDir()
+	for _, c := range []struct{ want, file, text, variable, flag string }{
+		{want: "first"},
+		{want: "variable", variable: "STAGE=variable"},
+		{want: "dotenv", file: ".env", text: "STAGE=dotenv"},
+		{want: "edited", file: "compose.yaml", text: "name: edited\n" + services},
+		{want: "override", file: "compose.override.yaml", text: "name: override"},
+		{want: "environment", variable: "COMPOSE_PROJECT_NAME=environment"},
+		{want: "flag", flag: "flag"},
+	} {
+		if c.file != "" {
+			if err := os.WriteFile(c.file, []byte(c.text), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		o := Options{CacheDir: cache, NameOnly: true, Environ: []string{c.variable}, Name: c.flag, Services: []string{"web"}}
+		for attempt := range 2 {
+			if got := load(t, o).Name; got != c.want {
+				t.Errorf("load %d: the name is %q, want %q", attempt+1, got, c.want)
+			}
+		}
+		o.Services = []string{"wbe"}
+		if _, err := Load(t.Context(), o); err == nil {
+			t.Errorf("%s: a misspelt service is accepted", c.want)
+		}
+	}
+}
+
 func TestEveryChangeIsValidated(t *testing.T) {
 	for _, c := range []struct{ name, file, text, variable string }{
 		{name: "the file", file: "compose.yaml", text: "services: {web: {image: web, cgroup: bad}}"},
