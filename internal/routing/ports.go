@@ -32,7 +32,7 @@ type Port struct {
 	// ClassPrefix, unless it is empty, makes the port serve other Ingresses in that way: those whose keys in Config.Hosts begin
 	// with it. No other Gateway serves them. Ingresses is false then, so an older ingressd serves none here.
 	ClassPrefix string `json:"classPrefix,omitempty"`
-	// RedirectIngresses answers the requests for Ingresses with a redirect to HTTPS, also those of trusted proxies. Only a route
+	// RedirectIngresses answers the requests for Ingresses with a redirect to HTTPS, or with 403 for a trusted proxy. Only a route
 	// whose own path is that of an ACME challenge is served.
 	RedirectIngresses bool `json:"redirectIngresses,omitempty"`
 	// ClientValidation applies to each ListenerHTTPS, and to the Ingresses on the port.
