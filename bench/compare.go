@@ -69,6 +69,7 @@ func (b *bench) compare(ctx context.Context, peer product, images *registry, sce
 		if b.scene != "" && b.scene != scene.name {
 			continue
 		}
+		complete := c
 		err := b.withSystems(ctx, images, []product{wherryIn(b.bin), peer}, func(ctx context.Context, systems []*system) {
 			c.versions = peer.versions(systems[1], ctx)
 			scene.measure(&pair{counts: b.counts(), systems: systems, selected: b.steps}, ctx)
@@ -76,6 +77,9 @@ func (b *bench) compare(ctx context.Context, peer product, images *registry, sce
 			c.peer = append(c.peer, systems[1].figures...)
 		})
 		if err != nil {
+			if len(complete.wherry) > 0 { // these have taken many minutes
+				b.out.show(complete.results("A later scene has failed."))
+			}
 			return c, fmt.Errorf("scene %s: %w", scene.name, err)
 		}
 	}

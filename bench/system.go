@@ -249,8 +249,8 @@ func (s *system) retry(ctx context.Context, f func() error) {
 // watched has the fields of pods, Jobs and Deployments that show their progress.
 type watched struct {
 	Metadata struct {
-		Name   string
-		Labels struct{ App string }
+		Name, ResourceVersion string
+		Labels                struct{ App string }
 	}
 	Spec   struct{ Replicas int }
 	Status struct {
@@ -269,44 +269,61 @@ type watched struct {
 // watch follows a collection until the boot ends. Each type of event, phase and true condition becomes an event for await.
 func (s *system) watch(ctx context.Context, path string) {
 	ctx = s.untilPowerOff(ctx)
-	body, err := s.open(ctx, 1, "GET", path+"?watch=1&resourceVersion=0&timeoutSeconds=604800", "")
-	s.check(err)
-	if err != nil {
-		return
-	}
+	from := path + "?watch=1&timeoutSeconds=604800&resourceVersion="
+	body, err := s.open(ctx, 1, "GET", from+"0", "")
 	s.background.Go(func() {
-		defer body.Close()
-		for in := json.NewDecoder(body); ; {
-			var e struct {
-				Type   string
-				Object watched
-			}
-			if err := in.Decode(&e); err != nil {
-				if ctx.Err() == nil {
-					s.fail(fmt.Errorf("watch %s: %w", path, err))
-				}
-				return
-			}
-			name := " " + e.Object.Metadata.Name
-			st := e.Object.Status
-			want := e.Object.Spec.Replicas
-			s.see(e.Type + name)
-			s.see(st.Phase + name)
-			for _, c := range st.Conditions {
-				if c.Status == "True" {
-					s.see(c.Type + name)
-				}
-			}
-			for _, c := range st.ContainerStatuses {
-				if c.Ready && !c.State.Running.StartedAt.Before(s.booted.Truncate(time.Second)) {
-					s.see(readySinceBoot + " " + e.Object.Metadata.Labels.App)
-				}
-			}
-			if want > 0 && st.Replicas == want && st.UpdatedReplicas == want && st.AvailableReplicas == want {
-				s.see(fmt.Sprint("Rolled", st.ObservedGeneration, name))
+		for err == nil { // Kubernetes ends a watch that has fallen behind
+			var version string
+			if version, err = s.readEvents(body); err == nil {
+				body, err = s.open(ctx, 1, "GET", from+version, "")
 			}
 		}
+		if ctx.Err() == nil {
+			s.fail(fmt.Errorf("watch %s: %w", path, err))
+		}
 	})
+}
+
+// readEvents reads and closes the body of a watch, and returns the resource version of its last event. A watch that ends without
+// an event, or with an event of the type ERROR, is an error.
+func (s *system) readEvents(body io.ReadCloser) (version string, err error) {
+	defer body.Close()
+	for in := json.NewDecoder(body); ; {
+		var e struct {
+			Type   string
+			Object watched
+		}
+		err := in.Decode(&e)
+		if errors.Is(err, io.EOF) && version != "" {
+			return version, nil
+		}
+		if err != nil {
+			return "", err
+		}
+		version = e.Object.Metadata.ResourceVersion
+		s.seeObject(e.Type, e.Object)
+	}
+}
+
+func (s *system) seeObject(eventType string, o watched) {
+	name := " " + o.Metadata.Name
+	st := o.Status
+	want := o.Spec.Replicas
+	s.see(eventType + name)
+	s.see(st.Phase + name)
+	for _, c := range st.Conditions {
+		if c.Status == "True" {
+			s.see(c.Type + name)
+		}
+	}
+	for _, c := range st.ContainerStatuses {
+		if c.Ready && !c.State.Running.StartedAt.Before(s.booted.Truncate(time.Second)) {
+			s.see(readySinceBoot + " " + o.Metadata.Labels.App)
+		}
+	}
+	if want > 0 && st.Replicas == want && st.UpdatedReplicas == want && st.AvailableReplicas == want {
+		s.see(fmt.Sprint("Rolled", st.ObservedGeneration, name))
+	}
 }
 
 func (s *system) see(event string) {
