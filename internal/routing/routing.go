@@ -36,6 +36,9 @@ type Options struct {
 	// ClusterNetworks has the ranges of pods and Services, if any route has ExternalAuth or Config has Ports. See
 	// ExternalAuth.Addresses and Backend.External.
 	ClusterNetworks []netip.Prefix `json:"clusterNetworks,omitempty"`
+	// OnlyGateways means that HTTPPort and HTTPSPort serve no hosts, because a Gateway has replaced ingressd's own Service. Every pod
+	// reaches these ports, and would get around that Gateway's protections.
+	OnlyGateways bool `json:"onlyGateways,omitempty"`
 	// Zone is the DNS zone, without a final dot, for whose hosts ingressd answers with Addresses. Empty means no DNS.
 	Zone      string       `json:"zone,omitempty"`
 	Addresses []netip.Addr `json:"addresses,omitempty"`

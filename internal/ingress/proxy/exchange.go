@@ -42,6 +42,9 @@ func (x *exchange) findRoute(socket *portID) bool {
 	if err := x.req.parseTarget(); err != nil {
 		return x.res.refuse(http.StatusBadRequest, err)
 	}
+	if socket == nil && x.sel.table.config.Options.OnlyGateways {
+		return x.res.dismiss(servedByGateway)
+	}
 	if socket != nil && !x.findListener(*socket) {
 		return false
 	}

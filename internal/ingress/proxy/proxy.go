@@ -126,7 +126,7 @@ func (p *Proxy) Serve(
 	overTLS := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { p.serve(w, r, true, nil) })
 	err := p.server.Serve(ctx, p.log,
 		server.Port{Listener: plain, Handler: p.wrap(p)},
-		server.Port{Listener: secure, Handler: overTLS, GetCertificate: p.ingressCertificate})
+		server.Port{Listener: secure, Handler: overTLS, GetCertificate: p.serviceCertificate})
 	p.Close()
 	p.mirrors.stop()
 	for _, e := range p.table.Load().endpoints {

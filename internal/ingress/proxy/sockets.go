@@ -152,6 +152,16 @@ func (p *Proxy) serverConfig(port *port, l *routing.Listener) *tls.Config {
 	return stored.(*tls.Config)
 }
 
+const servedByGateway = "only a Gateway serves the Ingresses"
+
+// serviceCertificate is ingressCertificate for the port behind ingressd's own Service.
+func (p *Proxy) serviceCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	if p.table.Load().config.Options.OnlyGateways {
+		return nil, errors.New(servedByGateway)
+	}
+	return p.ingressCertificate(hello)
+}
+
 func (p *Proxy) ingressCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if strings.Contains(hello.ServerName, "/") { // it could be the key of another port's host
 		return nil, errors.New("malformed server name")

@@ -475,3 +475,21 @@ func TestPortThatRedirectsIngressesServesOnlySolvers(t *testing.T) {
 	equal(t, "the solver", b.get("http://a.test"+challenges+"token").result(), "solver")
 	equal(t, "a listener's route", b.get("http://b.test").result(), "route")
 }
+
+func TestPortsOfTheServiceDoNotLeadAroundAGateway(t *testing.T) {
+	b := newBed(t)
+	p := b.plan()
+	p.port(1, "home", 443, "HTTPS").Ingresses = true
+	p.Hosts["a.test"] = &routing.Host{Namespaces: []string{""}, Default: &routing.Route{Target: b.echo("ingress")}}
+	p.apply()
+	const request = "GET / HTTP/1.1\nHost: a.test\n\n"
+	old := b.open(b.secure).overTLS()
+	equal(t, "with the Service", old.ask(request).result(), "ingress")
+
+	p.Options.OnlyGateways = true
+	p.apply()
+	equal(t, "an open connection", old.ask(request).result(), "421")
+	equal(t, "HTTP", b.get("http://a.test").result(), "421")
+	equal(t, "HTTPS", resultAt(b.client, "https://a.test", "a.test"), "failed")
+	equal(t, "the Gateway", resultAt(b.clientAt(1, true, nil), "https://a.test", "a.test"), "ingress")
+}

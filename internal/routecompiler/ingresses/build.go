@@ -138,6 +138,7 @@ func (in inputs) options(secrets secretReader) routing.Options {
 		o.CAVersion = ca.ResourceVersion
 	}
 	if s.Gateway != "" {
+		o.OnlyGateways = true
 		if g := in.entrances[0].resolved; g != nil {
 			o.Addresses = g.Assigned
 		}

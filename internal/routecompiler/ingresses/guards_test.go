@@ -452,3 +452,14 @@ func TestNoPortLeadsAroundClientCertificates(t *testing.T) {
 		}
 	}
 }
+
+func TestNamingAGatewayClosesThePortsOfTheService(t *testing.T) {
+	for _, name := range []string{"", "net/edge", "net/missing"} {
+		c := newGatewayCluster(t)
+		c.settings("{ingress-gateway: '" + name + "'}")
+		c.ingress("a/app", "x/ web")
+		if got, want := c.settle().Config.Options.OnlyGateways, name != ""; got != want {
+			t.Errorf("with the Gateway %q, OnlyGateways is %t, want %t", name, got, want)
+		}
+	}
+}
