@@ -99,13 +99,14 @@ func (a *authenticator) identityHeaders() []string {
 // setIdentity replaces the headers that only external authentication may set.
 func (a *authenticator) setIdentity(h http.Header) {
 	names := a.identityHeaders()
-	for _, name := range names {
-		for sent := range h {
-			if sameName(sent, name) {
-				delete(h, sent)
-			}
-		}
+	if len(names) == 0 {
+		return
 	}
+	reserved := make(map[string]bool, len(names)) // both the answer and the request can have thousands of headers
+	for _, name := range names {
+		reserved[cgiName(name)] = true
+	}
+	maps.DeleteFunc(h, func(sent string, _ []string) bool { return reserved[cgiName(sent)] })
 	for _, name := range names {
 		if values := a.identity.Values(name); len(values) > 0 {
 			h[http.CanonicalHeaderKey(name)] = values

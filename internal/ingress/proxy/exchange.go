@@ -125,7 +125,7 @@ func (x *exchange) admit() bool {
 		return false
 	case r.Redirect != nil:
 		location, err := x.sel.redirectURL()
-		if errors.Is(err, errGroup) {
+		if errors.Is(err, errGroup) || errors.Is(err, urlpath.ErrTooLong) {
 			return x.res.refuse(http.StatusBadRequest, err)
 		}
 		if err != nil {

@@ -34,7 +34,9 @@ func (s *selection) targetURL() (*url.URL, error) {
 		if path, err = urlpath.Rewrite(before, groups); err != nil {
 			return nil, err
 		}
-		query = urlpath.Substitute(strings.ReplaceAll(query, " ", "%20"), groups, urlpath.EscapeQuery)
+		if query, err = urlpath.Substitute(strings.ReplaceAll(query, " ", "%20"), groups, urlpath.EscapeQuery); err != nil {
+			return nil, err
+		}
 		target.RawQuery = s.req.withSentQuery(query, template)
 		target.ForceQuery = false
 	}

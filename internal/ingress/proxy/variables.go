@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
+
+	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
 )
 
 // expand replaces routing.Variables in a URL, and $1 to $9 unless groups is nil.
@@ -14,6 +16,9 @@ func (q *request) expand(template, host string, groups []string) (string, error)
 	for {
 		before, rest, found := strings.Cut(template, "$")
 		out.WriteString(before)
+		if out.Len() > urlpath.MaxExpanded {
+			return "", urlpath.ErrTooLong
+		}
 		if !found {
 			return out.String(), nil
 		}
@@ -31,7 +36,7 @@ func (q *request) expand(template, host string, groups []string) (string, error)
 		value, known := q.variable(name)
 		if !known {
 			value = "$" + rest[:len(rest)-len(template)]
-		} else if endsInAuthority(out.String()) && name != "scheme" && name != "request_uri" {
+		} else if name != "scheme" && name != "request_uri" && endsInAuthority(out.String()) {
 			if !strings.HasSuffix(name, "host") || host == "" {
 				return "", fmt.Errorf("$%s would let the client choose the host of the URL; write the host out", name)
 			}

@@ -24,7 +24,7 @@ func Apply(policy *routing.CORS, r *http.Request, h http.Header) {
 	maps.DeleteFunc(h, func(name string, _ []string) bool { return strings.HasPrefix(name, "Access-Control-") })
 	h.Add("Vary", "Origin")
 	origin := r.Header.Get("Origin")
-	if origin == "" || !slices.ContainsFunc(policy.AllowOrigins, func(allowed string) bool { return covers(allowed, origin) }) {
+	if origin == "" || !slices.ContainsFunc(policy.AllowOrigins, parse(origin).matches) {
 		return
 	}
 	exposed := policy.ExposeHeaders
@@ -57,17 +57,16 @@ func setList(h http.Header, name string, values []string) {
 	}
 }
 
-// covers reports whether an allowed origin, whose host may begin with a wildcard, matches the origin of a request.
-func covers(allowed, origin string) bool {
+// matches reports whether the origin of a request matches an allowed origin, whose host may begin with a wildcard.
+func (o origin) matches(allowed string) bool {
 	if allowed == "*" {
 		return true
 	}
 	want := parse(allowed)
-	got := parse(origin)
-	if want.host == "" || got.scheme != want.scheme || got.port != want.port {
+	if want.host == "" || o.scheme != want.scheme || o.port != want.port {
 		return false
 	}
-	return routing.HostnameMatches(want.host, got.host)
+	return routing.HostnameMatches(want.host, o.host)
 }
 
 type origin struct{ scheme, host, port string }

@@ -22,7 +22,7 @@ func TestOrigins(t *testing.T) {
 		{"https://*.a.test", "https://a.test", false}, {"https://*.a.test", "https://xa.test", false},
 		{"https://*.a.test", "https://evil.test/.a.test", false}, {"https://*", "null", false}, {"nonsense", "://a:", false},
 	} {
-		if got := covers(c.allowed, c.origin); got != c.want {
+		if got := parse(c.origin).matches(c.allowed); got != c.want {
 			t.Errorf("%s covers %s: %v, want %v", c.allowed, c.origin, got, c.want)
 		}
 	}
@@ -70,7 +70,8 @@ func FuzzCovers(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, origin string) {
 		u, err := url.Parse(origin)
-		if covers("https://*.a.test", origin) && err == nil && !strings.HasSuffix(strings.ToLower(u.Hostname()), ".a.test") {
+		allowed := parse(origin).matches("https://*.a.test")
+		if allowed && err == nil && !strings.HasSuffix(strings.ToLower(u.Hostname()), ".a.test") {
 			t.Fatalf("%q is allowed, but has the host %q", origin, u.Hostname())
 		}
 	})

@@ -34,6 +34,12 @@ var (
 	errClimbs = errors.New("path has a dot segment that cannot be resolved")
 )
 
+// MaxExpanded limits the bytes that result from a template, which can repeat a long part of the request many times.
+const MaxExpanded = 64 << 10
+
+// ErrTooLong means that a result would exceed MaxExpanded.
+var ErrTooLong = errors.New("the resulting URL is too long")
+
 // Parse normalises a path as it was sent. The result has no empty segments.
 func Parse(raw string) (Path, error) {
 	if isNormal(raw) {
@@ -67,7 +73,11 @@ func Unmerged(raw string) (Path, bool) {
 // Rewrite returns a target path in which $1 to $9 are replaced by groups[1] to groups[9], which are parts of a Decoded
 // path. A result with a dot segment is an error, so a client cannot leave the target's directory.
 func Rewrite(target string, groups []string) (Path, error) {
-	escaped, err := normaliseEscapes("/" + Substitute(target, groups, func(group string) string { return group }))
+	raw, err := Substitute(target, groups, func(group string) string { return group })
+	if err != nil {
+		return Path{}, err
+	}
+	escaped, err := normaliseEscapes("/" + raw)
 	if err != nil {
 		return Path{}, err
 	}
@@ -84,7 +94,7 @@ func startsWithGroup(text string) bool {
 }
 
 // Substitute replaces $1 to $9 in a text by what encode makes of groups[1] to groups[9].
-func Substitute(text string, groups []string, encode func(string) string) string {
+func Substitute(text string, groups []string, encode func(string) string) (string, error) {
 	var out []byte
 	for i := 0; i < len(text); i++ {
 		if !startsWithGroup(text[i:]) {
@@ -95,8 +105,11 @@ func Substitute(text string, groups []string, encode func(string) string) string
 		if n := int(text[i] - '0'); n < len(groups) {
 			out = append(out, encode(groups[n])...)
 		}
+		if len(out) > MaxExpanded {
+			return "", ErrTooLong
+		}
 	}
-	return string(out)
+	return string(out), nil
 }
 
 // Split separates a path from its query and fragment. suffix is empty or begins with ? or #, and is in the form for URLs.
