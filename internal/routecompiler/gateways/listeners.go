@@ -158,9 +158,14 @@ func (m *Model) readSets() {
 	}
 }
 
-func (m *Model) admitSet(g *Resolved, namespace string) routes.Fault {
+// namespacesOfSets returns the namespaces whose ListenerSets the Gateway allows.
+func (g *Resolved) namespacesOfSets() *namespaces {
 	spec := ptr.Deref(ptr.Deref(g.Spec.AllowedListeners, gatewayv1.AllowedListeners{}).Namespaces, gatewayv1.ListenerNamespaces{})
-	allowed := newNamespaces(g.Namespace, ptr.Deref(spec.From, gatewayv1.NamespacesFromNone), spec.Selector)
+	return newNamespaces(g.Namespace, ptr.Deref(spec.From, gatewayv1.NamespacesFromNone), spec.Selector)
+}
+
+func (m *Model) admitSet(g *Resolved, namespace string) routes.Fault {
+	allowed := g.namespacesOfSets()
 	switch {
 	case !allowed.includes(namespace, m.objects):
 		return routes.Faultf(gatewayv1.ListenerSetReasonNotAllowed, "the Gateway %s/%s allows no ListenerSets of this namespace, so "+

@@ -57,10 +57,23 @@ type Socket struct {
 
 func (g *Resolved) invalid() routes.Fault { return cmp.Or(g.refusal, g.unusable) }
 
-// DemandsCertificates reports whether the Gateway's spec admits only clients with a certificate to HTTPS on a port.
+// DemandsCertificates reports whether the Gateway's spec admits only clients with a certificate to HTTPS on a port. The answer
+// depends on no ListenerSet, because the loss of a ListenerSet must not lift the demand.
 func (g *Resolved) DemandsCertificates(port int32) bool {
 	v := g.frontendValidation(port)
-	return v != nil && v.Mode != gatewayv1.AllowInsecureFallback && len(g.Declared[port]) > 0
+	if v == nil || v.Mode == gatewayv1.AllowInsecureFallback {
+		return false
+	}
+	namesPort := v != g.Spec.TLS.Frontend.Default.Validation
+	return namesPort || !g.hasHTTPSOnlyElsewhere(port)
+}
+
+// hasHTTPSOnlyElsewhere reports whether the spec has HTTPS on another port, and rules out a listener on this port.
+func (g *Resolved) hasHTTPSOnlyElsewhere(port int32) bool {
+	onPort := func(l gatewayv1.Listener) bool { return l.Port == port }
+	isHTTPS := func(l gatewayv1.Listener) bool { return l.Protocol == gatewayv1.HTTPSProtocolType }
+	mayHavePort := slices.ContainsFunc(g.Spec.Listeners, onPort) || g.namespacesOfSets().from != gatewayv1.NamespacesFromNone
+	return !mayHavePort && slices.ContainsFunc(g.Spec.Listeners, isHTTPS)
 }
 
 func (m *Model) readGateways() {

@@ -17,6 +17,7 @@ const (
 	twoListeners = "{name: a, port: 80, protocol: HTTP, " + fromAll + "}, {name: b, port: 81, protocol: HTTP, " + fromAll + "}"
 	singleSignOn = `auth-url: "http://sso"`
 	password     = "auth-type: basic, auth-secret: users"
+	clientCA     = `{validation: {caCertificateRefs: [{group: "", kind: Secret, name: ca}]}}`
 )
 
 // protectionSummary describes what each route demands, in the order of the hosts' keys.
@@ -426,7 +427,7 @@ func TestNoPortLeadsAroundClientCertificates(t *testing.T) {
 	const plain, https = "port: 80, protocol: HTTP", "port: 443, " + secure
 	for _, tt := range []struct{ name, mode, gateway, guest, own, want string }{
 		{"the Gateway's port 80", "AllowValidOnly", plain, plain, https, "443 80:redirect"},
-		{"HTTPS on another port", "AllowValidOnly", plain, plain, "port: 8443, " + secure, "80"},
+		{"no ListenerSet has port 443", "AllowValidOnly", plain, plain, "port: 8443, " + secure, "80:redirect"},
 		{"optional certificates", "AllowInsecureFallback", plain, plain, https, "443 80"},
 		{"a guest's port 80", "AllowInsecureFallback", https, plain, https, "443"},
 		{"a displaced listener", "AllowValidOnly", plain, "port: 443, protocol: TLS, tls: {mode: Passthrough}", https, "80:redirect"},
@@ -460,6 +461,39 @@ func TestNamingAGatewayClosesThePortsOfTheService(t *testing.T) {
 		c.ingress("a/app", "x/ web")
 		if got, want := c.settle().Config.Options.OnlyGateways, name != ""; got != want {
 			t.Errorf("with the Gateway %q, OnlyGateways is %t, want %t", name, got, want)
+		}
+	}
+}
+
+func TestMissingListenerLiftsNoDemandForCertificates(t *testing.T) {
+	const (
+		plain     = "{name: a, port: 80, protocol: HTTP}"
+		elsewhere = plain + ", {name: b, port: 8443, " + secure + "}"
+		byDefault = "tls: {frontend: {default: " + clientCA + "}}"
+	)
+	for _, tt := range []struct {
+		name, gateway string
+		redirects     bool
+	}{
+		{"the ListenerSet is missing", edge(plain, byDefault, allSets), true},
+		{"ListenerSets are not allowed", edge(plain, byDefault), true},
+		{"HTTPS on another port", edge(elsewhere, byDefault), false},
+		{"another port and ListenerSets", edge(elsewhere, byDefault, allSets), true},
+		{"port 443 is named", edge(elsewhere, "tls: {frontend: {default: {}, perPort: [{port: 443, tls: "+clientCA+"}]}}"), true},
+		{"port 443 is exempt", edge(plain, allSets, "tls: {frontend: {default: "+clientCA+", perPort: [{port: 443, tls: {}}]}}"), false},
+	} {
+		c := newGatewayCluster(t)
+		c.settings("{ingress-gateway: net/edge}")
+		c.apply(tt.gateway)
+		c.ingress("a/app", "x/ web")
+		var got []bool
+		for _, p := range c.settle().Config.Ports {
+			if p.Ingresses {
+				got = append(got, p.RedirectIngresses)
+			}
+		}
+		if !slices.Equal(got, []bool{tt.redirects}) {
+			t.Errorf("%s: the ports of the Ingresses redirect: %v, want [%t]", tt.name, got, tt.redirects)
 		}
 	}
 }

@@ -194,9 +194,7 @@ func (s *guardSet) own(l *gateways.Listener) []*guard {
 		tooWide := l.Specific && slices.Contains(ofGateway, g) && !hasLogin(&g.route)
 		return hasProtection(&g.route) && !tooWide
 	}
-	v := valueOr(l.Socket, gateways.Socket{}).Validation
-	demandsCertificates := l.Protocol == routing.ListenerHTTPS && v != nil && !v.Optional
-	l.Replaced = demandsCertificates || slices.ContainsFunc(list, replaces)
+	l.Replaced = checksCertificates(l) || slices.ContainsFunc(list, replaces)
 	switch {
 	case l.Protection != "":
 		fault := "the " + l.Protection + " protects the listener " + l.Name + " and is not applied"
@@ -205,6 +203,11 @@ func (s *guardSet) own(l *gateways.Listener) []*guard {
 		return append(list, formerPolicy("the listener "+l.Name, l.Name+ofListener))
 	}
 	return list
+}
+
+// checksCertificates reports whether a listener applies its Gateway's demand for client certificates.
+func checksCertificates(l *gateways.Listener) bool {
+	return l.Protocol == routing.ListenerHTTPS && l.Socket != nil && l.Gateway.DemandsCertificates(int32(l.Socket.Number))
 }
 
 // ofRoutes returns the guards for the routes of a listener that has a Socket.
