@@ -497,3 +497,20 @@ func TestMissingListenerLiftsNoDemandForCertificates(t *testing.T) {
 		}
 	}
 }
+
+func TestBrokenRuleWithoutBackendsStaysClosed(t *testing.T) {
+	const admin = "HTTPRoute a/admin: " + onEdge + `, hostnames: [x],
+		rules: [{matches: [{path: {type: RegularExpression, value: "^/admin(?!x)"}}], `
+	for _, tt := range []struct{ name, action, want string }{
+		{"no backend", "backendRefs: []", "503 open"},
+		{"no weight", "backendRefs: [{name: web, port: 80, weight: 0}]", "503 open"},
+		{"a backend", toWeb, "open"},
+		{"a redirect", "filters: [{type: RequestRedirect, requestRedirect: {scheme: https}}]", "open"},
+	} {
+		c := newGatewayCluster(t)
+		c.apply(plainApp, admin+tt.action+"}]")
+		if got := protectionSummary(c.settle().Config); got != tt.want {
+			t.Errorf("%s: the routes demand %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}

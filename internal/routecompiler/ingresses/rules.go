@@ -93,8 +93,7 @@ func (b *gatewayBuilder) ruleRoute(r *route, rule *routes.Rule, out routing.Rout
 			out.Backends = append(out.Backends, w)
 		}
 	}
-	redirects := out.Filters != nil && out.Filters.Redirect != nil
-	if len(out.Backends) == 0 && !redirects {
+	if rule.RefusesAll() {
 		b.problems.add(r.ingress, reasonBackend, "a rule has no backend with a weight, so it refuses all that it matches; add one to "+
 			"backendRefs, unless that is intended")
 	}

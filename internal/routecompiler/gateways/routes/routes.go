@@ -94,7 +94,13 @@ func Decode(value, into any) error {
 }
 
 // Protects reports whether a rule refuses some requests, or might be meant to.
-func (r *Rule) Protects() bool { return r.Auth != nil || r.Fault.Exists() }
+func (r *Rule) Protects() bool { return r.Auth != nil || r.Fault.Exists() || r.RefusesAll() }
+
+// RefusesAll reports whether a rule has neither a backend with a weight nor a redirect.
+func (r *Rule) RefusesAll() bool {
+	redirects := r.Filters.Static != nil && r.Filters.Static.Redirect != nil
+	return !redirects && !slices.ContainsFunc(r.Backends, func(b Backend) bool { return b.Weight > 0 })
+}
 
 // parser has the state of one call of Parse.
 type parser struct {
