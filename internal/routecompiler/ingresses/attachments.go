@@ -199,24 +199,34 @@ func (b *gatewayBuilder) warnOfOpenListener(r *route, shared *routing.Route, lis
 	if len(listeners) < 2 || !forwards(r.Route) {
 		return
 	}
-	hasAllowList := func(r *routing.Route) bool { return len(r.Allow) > 0 }
-	demands := func(l *gateways.Listener, has func(*routing.Route) bool) bool {
-		return has(shared) || slices.ContainsFunc(b.listeners[l].guards, func(g *guard) bool { return has(&g.route) })
+	annotated := func(has func(*routing.Route) bool) func(*gateways.Listener) bool {
+		return func(l *gateways.Listener) bool {
+			return has(shared) || slices.ContainsFunc(b.listeners[l].guards, func(g *guard) bool { return has(&g.route) })
+		}
 	}
-	for _, protection := range []func(*routing.Route) bool{hasLogin, hasAllowList} {
+	protections := []struct {
+		name      string
+		appliesOn func(*gateways.Listener) bool
+	}{
+		{"login", annotated(hasLogin)},
+		{"client certificates", checksCertificates},
+		{"allow list", annotated(func(r *routing.Route) bool { return len(r.Allow) > 0 })},
+		{"deny list", annotated(func(r *routing.Route) bool { return len(r.Deny) > 0 })},
+	}
+	for _, protection := range protections {
 		var with, without *gateways.Listener
 		for _, l := range listeners {
 			switch {
 			case b.listeners[l] == nil:
-			case demands(l, protection):
+			case protection.appliesOn(l):
 				with = l
 			default: // also with a redirect to HTTPS, which ACME's challenges and trusted proxies pass
 				without = l
 			}
 		}
 		if with != nil && without != nil {
-			b.problems.add(r.ingress, reasonOpenListener, "the listener %s serves the route without the login or the allow list of the "+
-				"listener %s; in spec.parentRefs, name each listener that is meant by its sectionName", without.Name, with.Name)
+			b.problems.add(r.ingress, reasonOpenListener, "the listener %s serves the route without the %s of the listener %s; "+
+				"in spec.parentRefs, name each listener that is meant by its sectionName", without.Name, protection.name, with.Name)
 			return
 		}
 	}

@@ -33,7 +33,8 @@ func TestTLSOfClientsAndBackends(t *testing.T) {
 		states{"BackendTLSPolicy a/all": "edge()", "BackendTLSPolicy a/port": "edge()", "BackendTLSPolicy a/unused": "",
 			"BackendTLSPolicy a/late":   "edge(!Accepted=Conflicted)",
 			"BackendTLSPolicy a/broken": "edge(!Accepted=NoValidCACertificate !ResolvedRefs=InvalidCACertificateRef)"},
-		[]string{"BackendTLSPolicy a/broken: InvalidCACertificateRef!", "BackendTLSPolicy a/late: Conflicted"}})
+		[]string{"HTTPRoute a/app: UnprotectedListener",
+			"BackendTLSPolicy a/broken: InvalidCACertificateRef!", "BackendTLSPolicy a/late: Conflicted"}})
 	cfg := r.Config
 	if diff := cmp.Diff(&routing.BackendTLS{ServerName: "port", CAs: string(ca["tls.crt"])}, cfg.Backends["a/web:80"].TLS); diff != "" {
 		t.Error(diff)

@@ -143,6 +143,7 @@ func TestAWayAroundAListenersProtectionIsReported(t *testing.T) {
 	}{
 		{"a login", onB + singleSignOn, plainApp, true},
 		{"a list", onB + list, plainApp, true},
+		{"a deny list", onB + "denylist-source-range: 10.0.0.0/8", plainApp, true},
 		{"a list is no login", onB + singleSignOn, annotatedApp(list), true},
 		{"the route's own login", onB + singleSignOn, annotatedApp(singleSignOn), false},
 		{"a redirect to HTTPS", onB + singleSignOn + ", a.listener.wherry.dev/force-ssl-redirect: 'true'", plainApp, true},
@@ -511,6 +512,24 @@ func TestBrokenRuleWithoutBackendsStaysClosed(t *testing.T) {
 		c.apply(plainApp, admin+tt.action+"}]")
 		if got := protectionSummary(c.settle().Config); got != tt.want {
 			t.Errorf("%s: the routes demand %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestAWayAroundClientCertificatesIsReported(t *testing.T) {
+	for _, tt := range []struct {
+		name, other string
+		reported    bool
+	}{
+		{"HTTP", "port: 80, protocol: HTTP, " + fromAll, true},
+		{"HTTPS", "port: 8443, " + secure, false},
+	} {
+		c := newGatewayCluster(t)
+		c.secret("net/ca", "ca.crt", string(c.certificate("net/tls", "x").Data["tls.crt"]))
+		c.apply(edge("{name: a, "+tt.other+"}, {name: b, port: 443, "+secure+"}", "tls: {frontend: {default: "+clientCA+"}}"), plainApp)
+		got := c.settle().Problems
+		if slices.ContainsFunc(got, func(p Problem) bool { return p.Reason == reasonOpenListener }) != tt.reported {
+			t.Errorf("%s: the problems are %v, want a report: %v", tt.name, got, tt.reported)
 		}
 	}
 }
