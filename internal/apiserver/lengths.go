@@ -1,13 +1,18 @@
 package apiserver
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 	"reflect"
 	"slices"
 	"strings"
 
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -22,6 +27,9 @@ const (
 	maxCostlyEntries = 500
 )
 
+// maxSelectorEntries limits the labels, expressions and values in all label selectors of an object.
+const maxSelectorEntries = 1000
+
 func entryLimit(path string) int {
 	switch path[strings.LastIndex(path, ".")+1:] {
 	case "containers", "initContainers", "ephemeralContainers", "volumes", "volumeMounts", "volumeClaimTemplates", "tolerations", "labels":
@@ -30,8 +38,14 @@ func entryLimit(path string) int {
 	return maxEntries
 }
 
-// checkLengths limits the lists and maps of pods, workloads and Services. A stored field that is too long may stay, but not grow.
+// checkLengths limits the lists and maps of pods, workloads and Services, and the selectors of the other namespaced kinds. A stored
+// field that is too long may stay, but not grow.
 func checkLengths(r *admission.Request) error {
+	switch r.Object.(type) {
+	case *networkingv1.NetworkPolicy, *policyv1.PodDisruptionBudget, *corev1.PersistentVolumeClaim,
+		*autoscalingv2.HorizontalPodAutoscaler, *storagev1.CSIStorageCapacity:
+		return checkSelectorLengths(r)
+	}
 	_, isPod := r.Object.(*corev1.Pod)
 	_, isService := r.Object.(*corev1.Service)
 	limited := isPod || isService || podspec.TemplateOf(r.Object) != nil
@@ -53,6 +67,25 @@ func checkLengths(r *admission.Request) error {
 		}
 	}
 	return invalid(r, errs)
+}
+
+func checkSelectorLengths(r *admission.Request) error {
+	n := selectorEntries(r.Object)
+	if n <= maxSelectorEntries || n <= selectorEntries(r.Old) {
+		return nil
+	}
+	const format = "the selectors have %d entries in all, and the limit is %d; give the selected objects a common label"
+	return invalid(r, field.ErrorList{field.Forbidden(field.NewPath("spec"), fmt.Sprintf(format, n, maxSelectorEntries))})
+}
+
+// selectorEntries counts the labels, expressions and values in the label selectors of obj, which may be nil.
+func selectorEntries(obj api.Object) (total int) {
+	visitLengths(reflect.ValueOf(obj), make([]byte, 0, 256), func(path []byte, n int) {
+		if bytes.Contains(path, []byte(".matchLabels")) || bytes.Contains(path, []byte(".matchExpressions")) {
+			total += n
+		}
+	})
+	return total
 }
 
 // lengthsByPath has keys such as spec.containers[*].ports. obj may be nil.

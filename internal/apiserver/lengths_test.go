@@ -28,6 +28,10 @@ func TestLongListsAreRefused(t *testing.T) {
 	if !strings.Contains(fmt.Sprint(err), "metadata.labels: Forbidden") {
 		t.Errorf("a Service with 501 labels gives %v, want a refusal", err)
 	}
+	selector := func(n int) string {
+		return "{matchExpressions: [{key: a, operator: In, values: " + list(n-1, "v%d") + "}]}"
+	}
+	const policies = "networkpolicies.networking.k8s.io"
 	const container = "{name: c%d, image: a}"
 	for i, tt := range []struct{ name, resource, spec, want string }{
 		{"at the limit", "pods", "containers: " + list(500, container), ""},
@@ -43,6 +47,12 @@ func TestLongListsAreRefused(t *testing.T) {
 		{"mounts", "pods", "containers: [{name: a, image: a, volumeMounts: " + list(501, "{name: v, mountPath: /%d}") + "}]",
 			"spec.containers[*].volumeMounts: Forbidden"},
 		{"a Service", "services", "ports: " + list(5001, "{name: p%[1]d, port: %[1]d}"), "spec.ports: Forbidden"},
+		{"a selector at the limit", policies, "podSelector: " + selector(1000), ""},
+		{"the sum of selectors", policies, "podSelector: " + selector(500) + ", egress: [{to: [{podSelector: " + selector(501) + "}]}]",
+			"the selectors have 1001 entries"},
+		{"a policy's other lists", policies, "ingress: [{ports: " + list(5001, "{port: %d}") + "}]", ""},
+		{"a budget", "poddisruptionbudgets.policy", "selector: " + selector(1001), "the selectors have 1001 entries"},
+		{"a claim", "persistentvolumeclaims", "selector: " + selector(1001), "the selectors have 1001 entries"},
 	} {
 		_, err := c.create(tt.resource, "demo", fmt.Sprintf("{metadata: {name: o%d}, spec: {%s}}", i, tt.spec))
 		if (err == nil) != (tt.want == "") || !strings.Contains(fmt.Sprint(err), tt.want) {

@@ -11,13 +11,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/labelselector"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -241,13 +241,7 @@ func peerNamespaces(s *store.Snapshot, namespace string, peer networkingv1.Netwo
 
 // matcher returns a function that reports whether a selector selects a record. A missing selector selects all.
 func matcher(selector *metav1.LabelSelector) func(*api.Record) bool {
-	if selector != nil && len(selector.MatchExpressions) == 0 { // parsing would validate the labels again, which takes most of the time
-		return func(r *api.Record) bool {
-			return labels.ValidatedSetSelector(selector.MatchLabels).Matches(labels.Set(r.Index.Labels))
-		}
-	}
-	parsed, err := metav1.LabelSelectorAsSelector(cmp.Or(selector, &metav1.LabelSelector{}))
-	return func(r *api.Record) bool { return err == nil && parsed.Matches(labels.Set(r.Index.Labels)) }
+	return func(r *api.Record) bool { return selector == nil || labelselector.Matches(selector, r.Index.Labels) }
 }
 
 // policySelects reports whether a policy applies to a pod.

@@ -197,3 +197,14 @@ func TestNamedPortsAreCheapToResolve(t *testing.T) {
 		t.Errorf("the policy takes %d MiB of allocations and has %d rules, want at most 50 and 16", mib, rules)
 	}
 }
+
+func TestSelectorsAreNotParsedForEachPod(t *testing.T) {
+	p := &networkingv1.NetworkPolicy{}
+	p.Spec.PodSelector.MatchExpressions = []metav1.LabelSelectorRequirement{
+		{Key: "app", Operator: metav1.LabelSelectorOpIn, Values: slices.Repeat([]string{"web"}, 900)},
+	}
+	pod := &api.Record{}
+	if n := testing.AllocsPerRun(100, func() { policySelects(p, pod) }); n > 1 {
+		t.Errorf("matching a pod takes %v allocations, want at most 1", n)
+	}
+}

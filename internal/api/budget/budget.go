@@ -6,14 +6,14 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/wherry-project/wherry/internal/base/labelselector"
 )
 
 // Selects reports whether a budget applies to the pods with the labels. An empty selector selects all
 // pods of the namespace.
 func Selects(b *policyv1.PodDisruptionBudget, pod map[string]string) bool {
-	sel, err := metav1.LabelSelectorAsSelector(b.Spec.Selector)
-	return err == nil && sel.Matches(labels.Set(pod))
+	return labelselector.Matches(b.Spec.Selector, pod)
 }
 
 // Allow sets the number of disruptions that a budget allows, and the condition DisruptionAllowed.

@@ -9,12 +9,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/labelselector"
 	"github.com/wherry-project/wherry/internal/network/netpolicy"
 )
 
@@ -31,14 +30,10 @@ func (v *View) Policies(addresses map[string][]netip.Addr) netpolicy.Config {
 	pods := map[netip.Addr]*netpolicy.Pod{}
 	for _, n := range slices.SortedFunc(maps.Keys(v.policies), compare) {
 		p := v.policies[n]
-		selector, err := metav1.LabelSelectorAsSelector(&p.Spec.PodSelector)
-		if err != nil {
-			continue // the API refuses such policies
-		}
 		name := n.Namespace + "/" + n.Name
 		var applies []selected
 		for _, pod := range v.pods {
-			if pod.Namespace == p.Namespace && selector.Matches(labels.Set(pod.Labels)) {
+			if pod.Namespace == p.Namespace && labelselector.Matches(&p.Spec.PodSelector, pod.Labels) {
 				ports := sync.OnceValue(func() podspec.NamedPorts { return podspec.NamedPortsOf(&pod.Spec) })
 				for _, a := range addresses[string(pod.UID)] {
 					applies = append(applies, selected{ports, a})
