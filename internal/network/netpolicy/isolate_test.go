@@ -216,3 +216,28 @@ func TestRevokedFlows(t *testing.T) {
 		server.Close()
 	}
 }
+
+func TestChecksOfConnectionsHaveABudgetForEachNamespace(t *testing.T) {
+	var cfg Config
+	connectionTo := func(policy string, ports int) link.Connection {
+		pod := netip.AddrFrom4([4]byte{10, 0, 0, byte(len(cfg.Pods))})
+		rule := Rule{AnyPeer: true, Ports: slices.Repeat([]Port{{Protocol: 6, First: 80, Last: 80}}, ports)}
+		cfg.Pods = append(cfg.Pods, Pod{Address: pod, To: []string{policy}})
+		cfg.Policies = append(cfg.Policies, Policy{Name: policy, To: []Rule{rule}})
+		return link.Connection{Protocol: 6, Source: netip.MustParseAddrPort("10.0.1.1:1"), Server: netip.AddrPortFrom(pod, 80)}
+	}
+	large, small, other := connectionTo("x/large", 100_000), connectionTo("x/small", 10), connectionTo("y/large", 100_000)
+	denies := cfg.denies()
+	checked := 0
+	for range 10_000 {
+		if !denies(to, large) {
+			checked++
+		}
+	}
+	if checked == 0 || checked > 1000 {
+		t.Errorf("%d connections were checked against 100,000 ports, want 1 to 1,000", checked)
+	}
+	if denies(to, small) || denies(to, other) {
+		t.Error("a pod with a small policy, or in another namespace, loses an allowed connection")
+	}
+}

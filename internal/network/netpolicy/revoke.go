@@ -3,6 +3,7 @@ package netpolicy
 import (
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/wherry-project/wherry/internal/network/link"
 )
@@ -50,24 +51,74 @@ func (c Config) byName() map[string]Policy {
 	return out
 }
 
-// denies returns a function that reports whether the rules of a direction would drop a connection if it were new.
-func (c Config) denies() func(direction, link.Connection) bool {
+// Starting pods wait while connections are checked. A check costs the size of the pod's policies.
+const (
+	// checkBudget is what the checks for one namespace's pods may cost in one Apply.
+	checkBudget = 1 << 26
+	// freeCheck is the cost up to which a check does not count, so that a flood of connections cannot end those of an ordinary pod.
+	freeCheck = 2048
+)
+
+// restriction has the rules of a pod for one direction.
+type restriction struct {
+	namespace string
+	rules     [][]Rule // by policy
+	cost      int
+}
+
+// restrictions returns the pods that are restricted in a direction.
+func (c Config) restrictions(d direction) map[netip.Addr]restriction {
 	policies := c.byName()
-	pods := map[netip.Addr]Pod{}
-	for _, p := range c.Pods {
-		pods[p.Address] = p
+	costs := map[string]int{}
+	for name, p := range policies {
+		costs[name] = 1 + size(p.rules(d))
 	}
+	out := map[netip.Addr]restriction{}
+	for _, p := range c.Pods {
+		names := p.To
+		if d == from {
+			names = p.From
+		}
+		if names == nil {
+			continue
+		}
+		var r restriction
+		for _, name := range names {
+			r.namespace, _, _ = strings.Cut(name, "/")
+			r.rules = append(r.rules, policies[name].rules(d))
+			r.cost += costs[name]
+		}
+		out[p.Address] = r
+	}
+	return out
+}
+
+// denies returns a function that reports whether the rules of a direction would drop a connection if it were new. Beyond a
+// namespace's checkBudget it reports true, and so leaves it to the kernel to judge the connection's next packet.
+func (c Config) denies() func(direction, link.Connection) bool {
+	ingress := c.restrictions(to)
+	egress := c.restrictions(from)
+	spent := map[string]int{}
 	return func(d direction, conn link.Connection) bool {
 		client := conn.Source.Addr()
 		server := conn.Server.Addr()
-		names := pods[server].To
+		pod, restricted := ingress[server]
 		peer := client
 		if d == from {
-			names = pods[client].From
+			pod, restricted = egress[client]
 			peer = server
 		}
-		return client != server && names != nil && !slices.ContainsFunc(names, func(name string) bool {
-			return slices.ContainsFunc(policies[name].rules(d), func(r Rule) bool { return r.hasPeer(peer) && r.hasPort(conn) })
+		if client == server || !restricted {
+			return false
+		}
+		if pod.cost > freeCheck {
+			if spent[pod.namespace] > checkBudget {
+				return true
+			}
+			spent[pod.namespace] += pod.cost
+		}
+		return !slices.ContainsFunc(pod.rules, func(rules []Rule) bool {
+			return slices.ContainsFunc(rules, func(r Rule) bool { return r.hasPeer(peer) && r.hasPort(conn) })
 		})
 	}
 }
