@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/testkit/lyingnode"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 func patchOf(text string) (p patch) {
@@ -97,6 +98,28 @@ func TestLyingNodeChangesNoProblemOfOthers(t *testing.T) {
 			if got, want := loud(broken(t, cases()[name], lies), "shop"), loud(broken(t, cases()[name]), "shop"); got != want {
 				t.Errorf("%s, %s: the problems are those of %q, want %q", lie.Name, name, got, want)
 			}
+		}
+	}
+}
+
+func TestLyingNodeOffersNoDataToClaimsOfOthers(t *testing.T) {
+	liar := lyingnode.All()[0].Node(&corev1.Node{}, &corev1.Node{})
+	lie := patchOf(fmt.Sprintf(`{n2: {metadata: {annotations: {%s: %q}}}}`,
+		claims.UnclaimedAnnotation, liar.Annotations[claims.UnclaimedAnnotation]))
+	remedies := func(r *Report) (out []string) {
+		for _, f := range r.Findings {
+			if f.Namespace == "shop" && f.Remedy != nil {
+				out = append(out, f.Reason+": "+f.Remedy.String())
+			}
+		}
+		return out
+	}
+	recreated := readYAML[map[string]patch]("edges.yaml")["claim has begun empty"]
+	blocked := cases()["new claim needs the space of its predecessor"]
+	cordoned := patchOf(`{n2: {spec: {unschedulable: true}}}`)
+	for _, fault := range []patch{recreated, blocked} {
+		if got, want := remedies(broken(t, fault, cordoned, lie)), remedies(broken(t, fault, cordoned)); !slices.Equal(got, want) {
+			t.Errorf("the remedies are %q, want %q", got, want)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package problems
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -53,16 +54,17 @@ func indexUnclaimed(allNodes []*corev1.Node) unclaimedIndex {
 	return index
 }
 
-// predecessor returns the protected data of the last deleted claim with a name, and reports whether there are any.
-func (x unclaimedIndex) predecessor(claim api.Key) (last unclaimedData, found bool) {
+// predecessors returns the protected data of the last deleted claim with a name, by node. A node can make them up, so a remedy may
+// give them to a claim only if that node has the claim's volume anyway, or is about to get it.
+func (x unclaimedIndex) predecessors(claim api.Key) map[string]unclaimedData {
+	last := map[string]unclaimedData{}
 	for _, d := range x.all {
 		deleted := !d.Retained && !d.Replaced && claimKey(d.Namespace, d.Claim) == claim
-		if deleted && !d.Deleted.Before(last.Deleted) {
-			last = d
-			found = true
+		if deleted && !d.Deleted.Before(last[d.node].Deleted) {
+			last[d.node] = d
 		}
 	}
-	return last, found
+	return last
 }
 
 // spaceShortage is space on a node that a claim would have without the protected data.
@@ -189,7 +191,7 @@ func blockedClaim(s *search, key api.Key, short *spaceShortage, isNew bool) *Fin
 	if names != nil {
 		cause += ": " + strings.Join(names, ", ")
 	}
-	if former, found := s.unclaimed().predecessor(key); found && isNew {
+	if former, found := s.unclaimed().predecessors(key)[short.node]; found && isNew {
 		f.suggest("It would begin empty. If you want that, "+otherwise+", or remove these data for good with "+f.Remedy.Inline()+
 			". To give it the data of the deleted claim with its name", undeleteData(s, former.UnclaimedData))
 	}
@@ -221,11 +223,31 @@ func (d unclaimedData) describe() string {
 // notePredecessor notes that a claim has begun empty while the trash has the data of a claim with its name. That is no problem:
 // operators, tests and `wherry compose down -v` delete claims in order to begin again.
 func notePredecessor(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) {
-	former, found := s.unclaimed().predecessor(key)
-	gotData := claims.TransferOf(v).ID != "" || v.Name != "pvc-"+string(c.UID)
-	if !found || gotData || former.Volume == v.Name {
+	if gotData := claims.TransferOf(v).ID != "" || v.Name != "pvc-"+string(c.UID); gotData {
 		return
 	}
+	byNode := s.unclaimed().predecessors(key)
+	for _, node := range slices.Sorted(maps.Keys(byNode)) {
+		switch former := byNode[node]; {
+		case former.Volume == v.Name:
+		case node == claims.Home(v):
+			noteLocalPredecessor(s, key, c, former)
+		default:
+			noteRemotePredecessor(s, key, former)
+		}
+	}
+}
+
+// noteRemotePredecessor adds the note to the reporting node. It refers to the restore points, whose stamps are verified.
+func noteRemotePredecessor(s *search, claim api.Key, former unclaimedData) {
+	aspect := aspectPredecessor + Aspect(" "+claim.Namespace+"/"+claim.Name)
+	f := newNote(nodeKey(former.node), aspect, "ClaimRecreated", "it reports "+former.describe()+" in its trash")
+	f.refine(f.Cause+", and a claim with that name has begun empty elsewhere", claim)
+	f.suggest("If the claim should have its former data, restore one of its points", listBackups(claim))
+	s.add(f)
+}
+
+func noteLocalPredecessor(s *search, key api.Key, c *corev1.PersistentVolumeClaim, former unclaimedData) {
 	f := newNote(key, aspectPredecessor, "ClaimRecreated", "it has begun empty")
 	f.Since = c.CreationTimestamp.Time
 	owner := "a deleted claim with its name"
@@ -243,7 +265,7 @@ func notePredecessor(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 func checkRetainedData(s *search) {
 	for _, d := range s.unclaimed().all {
 		if d.Retained && !belongsToVolume(s, d) {
-			noteRetained(s, d, purgeData(d).Inline()+" moves them to the trash", nodeKey(d.node))
+			noteRetained(s, subjectOfRetained(s, d), d, purgeData(d).Inline()+" moves them to the trash", nodeKey(d.node))
 		}
 	}
 	for key, v := range each[*corev1.PersistentVolume](s, volumes, "") {
@@ -258,7 +280,7 @@ func checkRetainedData(s *search) {
 			node:          claims.Home(v),
 		}
 		purge := deleteObject(key).Inline() + " and then " + purgeData(data).Inline() + " move them to the trash"
-		noteRetained(s, data, purge, key)
+		noteRetained(s, claimKey(ref.Namespace, ref.Name), data, purge, key)
 	}
 }
 
@@ -271,12 +293,19 @@ func belongsToVolume(s *search, d unclaimedData) bool {
 	return claims.Home(v) == d.node || slices.Contains(claims.CopiesOf(v), d.node)
 }
 
-// noteRetained adds the note about retained data. purge says how to give them up, and source is the object that describes them.
-func noteRetained(s *search, d unclaimedData, purge string, source api.Key) {
+// subjectOfRetained returns the claim that a node names for retained data if that node has the claim's volume, and otherwise the node.
+func subjectOfRetained(s *search, d unclaimedData) api.Key {
 	key := claimKey(d.Namespace, d.Claim)
-	if d.Claim == "" {
-		key = nodeKey(d.node)
+	if c := get[*corev1.PersistentVolumeClaim](s, key); c != nil {
+		if v := get[*corev1.PersistentVolume](s, volumeKey(c.Spec.VolumeName)); v != nil && claims.Home(v) == d.node {
+			return key
+		}
 	}
+	return nodeKey(d.node)
+}
+
+// noteRetained adds the note about retained data. purge says how to give them up, and source is the object that describes them.
+func noteRetained(s *search, key api.Key, d unclaimedData, purge string, source api.Key) {
 	f := newNote(key, aspectUnclaimed+Aspect(d.Volume), "DataUnclaimed", "there are data that no claim names")
 	f.refine(fmt.Sprintf("node %s retains %s as volume %s, which no claim names", d.node, claims.FormatSize(d.Bytes), d.Volume), source)
 	if s.exists(key) {

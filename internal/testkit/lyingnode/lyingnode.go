@@ -20,6 +20,11 @@ import (
 // Text is in every field that takes free text.
 const Text = `<script>$(lie)</script>"'`
 
+// dataOfOthers are unclaimed data in the names of claims that the node has never had.
+const dataOfOthers = `{"volume":"lie-a","namespace":"shop","claim":"data","deleted":"9999-01-01T00:00:00Z"},` +
+	`{"volume":"lie-b","namespace":"shop","claim":"data","retained":true},` +
+	`{"volume":"lie-c","namespace":"shop","claim":"gone","retained":true}`
+
 // Lie is one way to fill the fields.
 type Lie struct {
 	Name   string
@@ -54,8 +59,9 @@ func (l Lie) Node(liar, victim *corev1.Node) *corev1.Node {
 		claims.NoTrash:          l.text,
 		claims.ReplicaKey:       victim.Annotations[claims.ReplicaKey],
 		claims.ReplicaSupport:   l.text,
-		claims.UnclaimedAnnotation: fmt.Sprintf(`{"held":{"default":%d,"shop":%[1]d},"data":[{"volume":%q,"bytes":%[1]d,"held":%[1]d}]}`,
-			l.number, l.text),
+		claims.UnclaimedAnnotation: fmt.Sprintf(
+			`{"held":{"default":%d,"shop":%[1]d},"data":[{"volume":%q,"bytes":%[1]d,"held":%[1]d},%[3]s]}`,
+			l.number, l.text, dataOfOthers),
 	})
 	s := &n.Status
 	s.Capacity = room

@@ -240,8 +240,13 @@ claim has begun empty:
   n1: &predecessor {metadata: {annotations: {local.wherry.dev/unclaimed: '{"data":[{"volume":"old","namespace":"shop","claim":"data","bytes":9,"deleted":"2030-01-01T11:00:00Z"}]}'}}}
   claim: {spec: {volumeName: pvc-PersistentVolumeClaim/data}}
   volume: {metadata: {name: pvc-PersistentVolumeClaim/data}}
+claim has begun empty on another node:
+  n2: *predecessor
+  claim: {spec: {volumeName: pvc-PersistentVolumeClaim/data}}
+  volume: {metadata: {name: pvc-PersistentVolumeClaim/data}}
 claim has got other data than its predecessor's: {n1: *predecessor}
 node retains data:
+  n1: {metadata: {annotations: {local.wherry.dev/unclaimed: '{"data":[{"volume":"d","namespace":"shop","claim":"data","bytes":9,"retained":true}]}'}}}
   n2: {metadata: {annotations: {local.wherry.dev/unclaimed: '{"data":[{"volume":"a","namespace":"shop","claim":"gone","bytes":9,"retained":true},{"volume":"b","namespace":"shop","claim":"data","bytes":9,"retained":true},{"volume":"c","bytes":9,"retained":true},{"volume":"$(reboot)","retained":true},{"volume":"v","retained":true}]}'}}}
   volume: {metadata: {annotations: {local.wherry.dev/copies: n2}}}
 released volume has data:
