@@ -111,6 +111,9 @@ func Open(o Options) (*Store, error) {
 
 func (s *Store) pod(id string) string { return beneath.Join(s.opts.Dir, id) }
 
+// EmptyDir returns the path of an emptyDir, whether or not it exists.
+func (s *Store) EmptyDir(podID, name string) string { return beneath.Join(s.pod(podID), name) }
+
 // Apply creates or updates a pod's volumes to match cfg and returns the path of each. It changes
 // only what differs. Even a pod without volumes gets a directory below Options.Mounts, by which
 // agents recognize the kubelet's layout.

@@ -280,6 +280,10 @@ func (f fakeVolumes) Apply(_ context.Context, cfg volumes.Config) (map[string]st
 	return out, nil
 }
 
+func (f fakeVolumes) EmptyDir(podID, name string) string {
+	return filepath.Join(f.dir, "volumes", podID, name)
+}
+
 func (f fakeVolumes) SubPath(_ context.Context, podID, mount, volume, sub string) (string, error) {
 	return volume + "/" + sub, nil
 }

@@ -39,8 +39,9 @@ func (p *podRecord) fail(why *problem, eventType string) {
 	p.event(eventType, why.reason, why.message)
 }
 
-// evict makes the pod fail, unless it ends anyway.
+// evict makes the pod fail, unless it ends anyway. In both cases the grace period is short.
 func (p *podRecord) evict(why *problem) {
+	p.state.hurried = true
 	if !p.ending() && !p.over() {
 		p.fail(why, corev1.EventTypeWarning)
 	}

@@ -26,11 +26,11 @@ type sizeLimit struct {
 // sizeLimits returns the limits of the pod's emptyDirs on disk, and its limits of ephemeral-storage. A
 // container's limit covers its writable layer and its logs; the sum of these limits also covers the
 // emptyDirs, the termination messages and the files in /etc.
-func sizeLimits(p *podRecord, files podFiles, volumePaths map[string]string) (out []sizeLimit) {
+func sizeLimits(p *podRecord, files podFiles, store Volumes) (out []sizeLimit) {
 	var all []string
 	for _, v := range p.pod.Spec.Volumes {
-		if e := v.EmptyDir; e != nil && e.Medium == corev1.StorageMediumDefault {
-			dirs := []string{volumePaths[v.Name]}
+		if e := v.EmptyDir; e != nil && e.Medium == corev1.StorageMediumDefault && store != nil {
+			dirs := []string{store.EmptyDir(p.uid(), v.Name)} // containers outlive noded, and the next set-up may fail
 			all = append(all, dirs...)
 			if e.SizeLimit != nil && e.SizeLimit.Sign() > 0 {
 				limit := e.SizeLimit.DeepCopy()

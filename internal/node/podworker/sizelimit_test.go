@@ -114,3 +114,38 @@ func TestEndedLayerEvictsNoPod(t *testing.T) {
 		t.Errorf("got the limits %v, want none with /layer", got)
 	}
 }
+
+func TestSizeLimitCannotBeEvaded(t *testing.T) {
+	for _, tt := range []struct {
+		name        string
+		grace       int64
+		volumeFails bool
+	}{
+		{name: "long grace period", grace: 3600},
+		{name: "another volume fails after a restart", grace: 1, volumeFails: true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				b.cl.maps["demo/site"] = &corev1.ConfigMap{}
+				p := podOf(corev1.RestartPolicyAlways, con("a", "deaf"))
+				p.Spec.TerminationGracePeriodSeconds = &tt.grace
+				p.Spec.Volumes = []corev1.Volume{{Name: "tmp"}, {Name: "site"}}
+				p.Spec.Volumes[0].EmptyDir = &corev1.EmptyDirVolumeSource{SizeLimit: new(resource.MustParse("64Ki"))}
+				p.Spec.Volumes[1].ConfigMap = &corev1.ConfigMapVolumeSource{LocalObjectReference: corev1.LocalObjectReference{Name: "site"}}
+				mountAll(p)
+				b.run(p)
+				b.is(p, "Running Ready | a Running ready")
+				if tt.volumeFails {
+					delete(b.cl.maps, "demo/site")
+					b.restart(b.stored(p))
+				}
+				dir := b.node.Volumes.(fakeVolumes).EmptyDir(string(p.UID), "tmp")
+				if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(dir+"/a", make([]byte, 70<<10), 0o600)); err != nil {
+					t.Error(err)
+				}
+				time.Sleep(measureEvery + shortGrace + time.Second)
+				b.is(p, "Failed(Evicted) | a Error/137")
+			})
+		})
+	}
+}

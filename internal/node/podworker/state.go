@@ -220,7 +220,7 @@ func newState(
 	s.addImageVolumes(pod)
 	s.remember(known, now)
 	s.failed = unreportedFailure(pod, known)
-	s.hurried = s.failed != nil && s.failed.disrupted
+	s.hurried = s.failed != nil && (s.failed.disrupted || s.failed.reason == evicted)
 	if found != nil {
 		s.sandbox = found.State == runtime.SandboxReady
 		list := slices.Clone(found.Containers)

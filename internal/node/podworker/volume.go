@@ -18,6 +18,8 @@ import (
 type Volumes interface {
 	// Apply creates or updates the volumes in cfg and returns their paths by name.
 	Apply(ctx context.Context, cfg volumes.Config) (map[string]string, error)
+	// EmptyDir returns the path of an emptyDir, whether or not it exists.
+	EmptyDir(podID, name string) string
 	// PrepareSubPath checks the relative path sub of a volume that containers can write, and creates it if it is missing.
 	PrepareSubPath(volume, sub string) error
 	// SubPath returns a path that shows sub of a volume with files from the API, for one mount. Another call for the same mount

@@ -277,7 +277,7 @@ func (w *Worker) Run(ctx context.Context) {
 	defer cancel()
 	defer w.signalHalted()
 	p.state.refused = cmp.Or(p.state.refused, w.admission.refusal(p.pod))
-	limits := func() []sizeLimit { return sizeLimits(p, w.files, w.volumes.paths()) }
+	limits := func() []sizeLimit { return sizeLimits(p, w.files, w.volumes.store) }
 	if len(limits()) > 0 {
 		w.tasks.group.Go(func() { w.diskGuard.run(ctx, limits, p.evict) })
 	}
@@ -338,7 +338,6 @@ func (w *Worker) apply(c changes) {
 		w.puller.lookForImages(p)
 	}
 	if c.eviction != nil {
-		p.state.hurried = true
 		p.evict(c.eviction)
 	}
 }
