@@ -1892,7 +1892,9 @@ type RotateCARequest struct {
 	// Take the second step.
 	Finish bool `protobuf:"varint,1,opt,name=finish,proto3" json:"finish,omitempty"`
 	// Only check the request, and change nothing.
-	ValidateOnly  bool `protobuf:"varint,2,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	ValidateOnly bool `protobuf:"varint,2,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// For the first step: a PKCS #10 request in DER for a new key of the caller. Only its key counts.
+	Csr           []byte `protobuf:"bytes,3,opt,name=csr,proto3" json:"csr,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1941,10 +1943,17 @@ func (x *RotateCARequest) GetValidateOnly() bool {
 	return false
 }
 
+func (x *RotateCARequest) GetCsr() []byte {
+	if x != nil {
+		return x.Csr
+	}
+	return nil
+}
+
 // The response of RotateCA. It is empty with validate_only.
 type RotateCAResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// DER: the caller's new certificate for its current key. Empty if the caller
+	// DER: the caller's new certificate for the key in csr. Empty without csr, or if the caller
 	// authenticated with a token.
 	Certificate []byte `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`
 	// PEM: the CAs that clients must trust from now on.
@@ -2370,10 +2379,11 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\"F\n" +
 	"\x16RotateTokenKeyResponse\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1a\n" +
-	"\baccepted\x18\x02 \x01(\x05R\baccepted\"N\n" +
+	"\baccepted\x18\x02 \x01(\x05R\baccepted\"`\n" +
 	"\x0fRotateCARequest\x12\x16\n" +
 	"\x06finish\x18\x01 \x01(\bR\x06finish\x12#\n" +
-	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\"N\n" +
+	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\x12\x10\n" +
+	"\x03csr\x18\x03 \x01(\fR\x03csr\"N\n" +
 	"\x10RotateCAResponse\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x18\n" +
 	"\atrusted\x18\x02 \x01(\fR\atrusted\"\x14\n" +

@@ -19,6 +19,29 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
+// beginRotation takes the first step of a rotation, and returns the administrator's new credentials.
+func beginRotation(t *testing.T, rc *rest.Config, at *host) *rest.Config {
+	t.Helper()
+	key, err := pki.NewKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	csr, err := pki.NewCSR(key, "", nil, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	begun, err := clusterClient(t, rc, at).RotateCA(t.Context(), &wherryv1.RotateCARequest{Csr: csr})
+	if err != nil {
+		t.Fatal(err)
+	}
+	renewed := rest.CopyConfig(rc)
+	renewed.CertData, renewed.CAData = pki.EncodeCertificate(begun.GetCertificate()), begun.GetTrusted()
+	if renewed.KeyData, err = pki.EncodeKey(key); err != nil {
+		t.Fatal(err)
+	}
+	return renewed
+}
+
 // TestRotateCA checks that credentials made with the old CA's key, for example
 // from the disk of a removed member, are refused by every controld after the
 // rotation, also by a member that was down in the meantime. That member must rejoin
@@ -72,16 +95,10 @@ func TestRotateCA(t *testing.T) {
 	if err := c3.stop(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	begun, err := clusterClient(t, rc, c1).RotateCA(t.Context(), &wherryv1.RotateCARequest{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	own := pki.EncodeCertificate(begun.GetCertificate())
-	if err := lists(c1, own, rc.KeyData, begun.GetTrusted()); err != nil {
+	renewed := beginRotation(t, rc, c1)
+	if err := lists(c1, renewed.CertData, renewed.KeyData, renewed.CAData); err != nil {
 		t.Fatalf("the administrator's new certificate: %v", err)
 	}
-	renewed := rest.CopyConfig(rc)
-	renewed.CertData, renewed.CAData = own, begun.GetTrusted()
 	done, err := clusterClient(t, renewed, c1).RotateCA(t.Context(), &wherryv1.RotateCARequest{Finish: true})
 	if err != nil {
 		t.Fatal(err)
@@ -99,7 +116,7 @@ func TestRotateCA(t *testing.T) {
 	cert, key = forge()
 	testkit.Eventually(t, patience, func() error { return refused(c3, cert, key) })
 	for _, h := range hosts { // the server certificate is from the new CA
-		testkit.Eventually(t, patience, func() error { return lists(h, own, rc.KeyData, done.GetTrusted()) })
+		testkit.Eventually(t, patience, func() error { return lists(h, renewed.CertData, renewed.KeyData, done.GetTrusted()) })
 	}
 	for _, h := range hosts { // every member has its own kubeconfig, which follows the rotation
 		testkit.Eventually(t, patience, func() error {
@@ -152,12 +169,7 @@ func TestPowerCutAfterRotation(t *testing.T) {
 		return err
 	})
 	_ = c3.stop(syscall.SIGKILL)
-	begun, err := clusterClient(t, rc, c1).RotateCA(t.Context(), &wherryv1.RotateCARequest{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	renewed := rest.CopyConfig(rc)
-	renewed.CertData, renewed.CAData = pki.EncodeCertificate(begun.GetCertificate()), begun.GetTrusted()
+	renewed := beginRotation(t, rc, c1)
 	done, err := clusterClient(t, renewed, c1).RotateCA(t.Context(), &wherryv1.RotateCARequest{Finish: true})
 	if err != nil {
 		t.Fatal(err)

@@ -35,6 +35,8 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -458,7 +460,16 @@ func (s *server) RotateCA(_ context.Context, r *wherryv1.RotateCARequest) (*wher
 	if r.GetFinish() {
 		return &wherryv1.RotateCAResponse{Trusted: []byte("new")}, nil
 	}
-	return &wherryv1.RotateCAResponse{Certificate: []byte("mine"), Trusted: []byte("old and new")}, nil
+	csr, err := pki.ParseCSR(r.GetCsr())
+	if err != nil {
+		return nil, err
+	}
+	ca, err := pki.NewAuthority("next", time.Now())
+	if err != nil {
+		return nil, err
+	}
+	cert, err := ca.Sign(csr.Public, pki.AdminRequest(), time.Now())
+	return &wherryv1.RotateCAResponse{Certificate: cert, Trusted: []byte("old and new")}, err
 }
 
 // TestRotateCA checks that the rotation updates the credentials in the current
@@ -478,14 +489,15 @@ func TestRotateCA(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cert := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: []byte("mine")})
-	if string(after.Clusters["c"].CertificateAuthorityData) != "old and new" ||
-		!bytes.Equal(after.AuthInfos["u"].ClientCertificateData, cert) {
-		t.Errorf("the kubeconfig contains %+v, %+v", after.Clusters["c"], after.AuthInfos["u"])
+	if c := after.Clusters["c"]; string(c.CertificateAuthorityData) != "old and new" || c.Server != before.Clusters["c"].Server {
+		t.Errorf("the kubeconfig contains %+v", c)
 	}
-	if !bytes.Equal(after.AuthInfos["u"].ClientKeyData, before.AuthInfos["u"].ClientKeyData) ||
-		after.Clusters["c"].Server != before.Clusters["c"].Server {
-		t.Error("the key or the server is another")
+	user := after.AuthInfos["u"]
+	if _, err := certparse.KeyPair(user.ClientCertificateData, user.ClientKeyData); err != nil {
+		t.Errorf("the new credentials: %v", err)
+	}
+	if bytes.Equal(user.ClientKeyData, before.AuthInfos["u"].ClientKeyData) {
+		t.Error("the key was not replaced")
 	}
 	if st, err := os.Stat(kubeconfig); err != nil || st.Mode().Perm() != 0o600 {
 		t.Errorf("%v, %v", st, err)

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"os"
 
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/tools/clientcmd"
@@ -22,7 +23,7 @@ func (c *clusterCommands) rotateCA() *cobra.Command {
 		Long: "Replace the cluster's CA, so that its key is useless to anyone who has the disk of a " +
 			"removed controld.\n\n" +
 			"The first step creates a new CA, which signs users' certificates from then on, and writes a " +
-			"new certificate to this kubeconfig. Both CAs are trusted until the second step. In the " +
+			"new key and certificate to this kubeconfig. Both CAs are trusted until the second step. In the " +
 			"meantime, replace other copies of this kubeconfig, issue new certificates to other users, and " +
 			"restart programs in pods that read ca.crt only at startup.\n\n" +
 			"The second step, --finish, ends the trust in the old CA: user certificates that it signed are " +
@@ -31,11 +32,15 @@ func (c *clusterCommands) rotateCA() *cobra.Command {
 			"In an emergency, run both steps in direct succession.",
 		Example: "  wherry cluster rotate-ca\n  wherry cluster rotate-ca --finish",
 		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
-			r, err := client.RotateCA(ctx, &wherryv1.RotateCARequest{Finish: finish})
+			key, csr, err := newKeyAndCSR()
 			if err != nil {
 				return err
 			}
-			file, err := c.renewKubeconfig(r)
+			r, err := client.RotateCA(ctx, &wherryv1.RotateCARequest{Finish: finish, Csr: csr})
+			if err != nil {
+				return err
+			}
+			file, err := c.renewKubeconfig(r, key)
 			if err != nil {
 				return fmt.Errorf("the CA was rotated, but the kubeconfig could not be updated: %w", err)
 			}
@@ -54,9 +59,22 @@ func (c *clusterCommands) rotateCA() *cobra.Command {
 	return cmd
 }
 
-// renewKubeconfig writes the CAs and the user's new certificate to the current kubeconfig and returns its
+// newKeyAndCSR returns a new private key (PEM) and a certificate request for it (DER).
+func newKeyAndCSR() (key, csr []byte, err error) {
+	signer, err := pki.NewKey()
+	if err != nil {
+		return nil, nil, err
+	}
+	if key, err = pki.EncodeKey(signer); err != nil {
+		return nil, nil, err
+	}
+	csr, err = pki.NewCSR(signer, "", nil, nil)
+	return key, csr, err
+}
+
+// renewKubeconfig writes the CAs and the user's new key and certificate to the current kubeconfig and returns its
 // path. It also updates the other entries for the same cluster.
-func (c *clusterCommands) renewKubeconfig(r *wherryv1.RotateCAResponse) (string, error) {
+func (c *clusterCommands) renewKubeconfig(r *wherryv1.RotateCAResponse, key []byte) (string, error) {
 	loader := c.flags.ToRawKubeConfigLoader()
 	config, err := loader.RawConfig()
 	if err != nil {
@@ -81,6 +99,13 @@ func (c *clusterCommands) renewKubeconfig(r *wherryv1.RotateCAResponse) (string,
 		}
 	}
 	if len(r.GetCertificate()) > 0 {
+		if len(user.ClientKeyData) == 0 { // the file has had no key, so others may be able to read it
+			if err := os.Chmod(user.LocationOfOrigin, 0o600); err != nil {
+				return "", err
+			}
+		}
+		user.ClientKey = ""
+		user.ClientKeyData = key
 		user.ClientCertificate = ""
 		user.ClientCertificateData = pki.EncodeCertificate(r.GetCertificate())
 	}

@@ -96,7 +96,7 @@ func credentialsIn(t *testing.T, files ...string) map[string]string {
 			all[prefix+"cluster "+name] = c.Server + " " + c.CertificateAuthority + string(c.CertificateAuthorityData)
 		}
 		for name, u := range config.AuthInfos {
-			all[prefix+"user "+name] = string(u.ClientKeyData) + " " + u.ClientCertificate + string(u.ClientCertificateData)
+			all[prefix+"user "+name] = u.ClientKey + string(u.ClientKeyData) + " " + u.ClientCertificate + string(u.ClientCertificateData)
 		}
 	}
 	return all
@@ -120,7 +120,7 @@ clusters:
 - {name: public, cluster: {server: public}}
 users:
 - {name: me, user: {client-certificate-data: d29yaw==, client-key-data: a2V5}}
-- {name: files, user: {client-certificate: /user.crt, client-key-data: a2V5}}
+- {name: files, user: {client-certificate: /user.crt, client-key: /user.key}}
 `
 	const second = `
 clusters:
@@ -128,7 +128,7 @@ clusters:
 users:
 - {name: admin, user: {client-certificate-data: b2xk, client-key-data: a2V5}}
 `
-	renewed := "key " + string(pki.EncodeCertificate([]byte("mine")))
+	renewed := "next " + string(pki.EncodeCertificate([]byte("mine")))
 	for _, tt := range []struct {
 		name, context, user, certificate string
 		changed                          map[string]string
@@ -172,7 +172,7 @@ users:
 			_, err := c.renewKubeconfig(&wherryv1.RotateCAResponse{
 				Trusted:     []byte("new"),
 				Certificate: []byte(tt.certificate),
-			})
+			}, []byte("next"))
 			checkError(t, err, tt.err)
 			checkEqual(t, "credentials", credentialsIn(t, files...), want)
 		})

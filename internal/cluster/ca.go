@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"crypto"
 	"errors"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
@@ -44,6 +45,10 @@ func (s *Server) RotateCA(ctx context.Context, r *wherryv1.RotateCARequest) (*wh
 }
 
 func (s *signer) rotateCA(ctx context.Context, caller pki.Peer, r *wherryv1.RotateCARequest) (*wherryv1.RotateCAResponse, error) {
+	key, err := nextKeyOf(caller, r.GetCsr())
+	if err != nil {
+		return nil, apierr.BadRequest("%w", err)
+	}
 	snap, err := s.store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
 		return nil, err
@@ -91,9 +96,8 @@ func (s *signer) rotateCA(ctx context.Context, caller pki.Peer, r *wherryv1.Rota
 			rec, err = newAuthority(signs)
 			rec.Next = &next
 		}
-		if err == nil && caller.Role == pki.User {
-			resp.Certificate, err = users.Sign(caller.Certificate.PublicKey,
-				pki.Request{User: caller.User, Groups: caller.Groups, Life: pki.UserLife}, s.now())
+		if err == nil && key != nil {
+			resp.Certificate, err = users.Sign(key, pki.Request{User: caller.User, Groups: caller.Groups, Life: pki.UserLife}, s.now())
 		}
 	}
 	if err != nil {
@@ -109,6 +113,22 @@ func (s *signer) rotateCA(ctx context.Context, caller pki.Peer, r *wherryv1.Rota
 	}
 	_, err = s.store.Commit(ctx, store.Command{Changes: append(changes, write)})
 	return resp, err
+}
+
+// nextKeyOf returns the key that the new CA is to certify for a caller, or nil. It is never the caller's present key: a copy of a
+// member's kubeconfig shares that key with the member's disk.
+func nextKeyOf(caller pki.Peer, request []byte) (crypto.PublicKey, error) {
+	if caller.Role != pki.User || len(request) == 0 {
+		return nil, nil
+	}
+	csr, err := pki.ParseCSR(request)
+	if err != nil {
+		return nil, err
+	}
+	if csr.Key == pki.Hash(caller.Certificate) {
+		return nil, errors.New("the certificate request is for your present key; create a new key")
+	}
+	return csr.Public, nil
 }
 
 // openAuthorities returns the CA that signs for members and nodes, and the CA that signs for users.

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"crypto"
 	"errors"
 	"strings"
 	"testing"
@@ -14,6 +15,22 @@ import (
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
+
+func rotationTo(key crypto.Signer) *wherryv1.RotateCARequest {
+	return &wherryv1.RotateCARequest{Csr: must(pki.NewCSR(key, "", nil, nil))}
+}
+
+func TestNewCACertifiesNoOldKey(t *testing.T) {
+	b := newBed(t)
+	key := must(pki.NewKey())
+	admin := b.withUser(key, must(b.ca.Sign(key.Public(), pki.AdminRequest(), time.Now())))
+	if _, err := admin.RotateCA(t.Context(), rotationTo(key)); !errors.Is(err, apierr.ErrBadRequest) {
+		t.Errorf("a request for the present key gives %v, want a refusal", err)
+	}
+	if r, err := admin.RotateCA(t.Context(), &wherryv1.RotateCARequest{}); err != nil || len(r.GetCertificate()) > 0 {
+		t.Errorf("a request without a key gives a certificate of %d bytes and %v, want neither", len(r.GetCertificate()), err)
+	}
+}
 
 // TestRotateCA checks that users' certificates of the old CA are rejected after the
 // second step, while nodes stay connected and receive the new CA when they renew.
@@ -41,7 +58,8 @@ func TestRotateCA(t *testing.T) {
 	var admin client
 	var trusted string
 	for range 2 { // the first response may be lost
-		r, err := old.RotateCA(t.Context(), &wherryv1.RotateCARequest{})
+		next := must(pki.NewKey())
+		r, err := old.RotateCA(t.Context(), rotationTo(next))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -52,7 +70,7 @@ func TestRotateCA(t *testing.T) {
 		if strings.Count(trusted, "BEGIN CERTIFICATE") != 2 {
 			t.Errorf("clients are to trust %s", trusted)
 		}
-		admin = b.withUser(key, r.GetCertificate())
+		admin = b.withUser(next, r.GetCertificate())
 	}
 	for name, c := range map[string]client{"old": old, "new": admin} {
 		if err := asks(c); err != nil {
@@ -117,7 +135,8 @@ func TestOldCAEndsWatches(t *testing.T) {
 	if err := ask(s); err != nil {
 		t.Fatal(err)
 	}
-	r, err := wherryv1.NewClusterClient(conn).RotateCA(t.Context(), &wherryv1.RotateCARequest{})
+	next := must(pki.NewKey())
+	r, err := wherryv1.NewClusterClient(conn).RotateCA(t.Context(), rotationTo(next))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +144,7 @@ func TestOldCAEndsWatches(t *testing.T) {
 	if err := ask(s); err != nil {
 		t.Errorf("between the steps: %v", err)
 	}
-	if _, err := b.withUser(key, r.GetCertificate()).RotateCA(t.Context(), &wherryv1.RotateCARequest{Finish: true}); err != nil {
+	if _, err := b.withUser(next, r.GetCertificate()).RotateCA(t.Context(), &wherryv1.RotateCARequest{Finish: true}); err != nil {
 		t.Fatal(err)
 	}
 	b.users.Recheck()
