@@ -43,6 +43,7 @@ func wherryIn(bin string) product {
 			return strings.TrimSpace(s.shell(ctx, "controld --version"))
 		},
 		prelude: fmt.Sprintf(`PATH=%q:$PATH; kubectl() { wherry "$@"; }; compose() { wherry compose "$@"; }
+			export XDG_CACHE_HOME=/var/cache # the hosts share ~/.cache with the machine
 			up_flags="--yes --size 1536Mi"`, bin),
 	}
 }
