@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
@@ -175,7 +174,7 @@ func (r alertReceivers) list() error {
 		fmt.Fprintln(r.ErrOut, report.Sentence(errNoReceivers.Error()))
 		return nil
 	}
-	w := tabwriter.NewWriter(r.Out, 0, 8, 3, ' ', 0)
+	w := newTable(r.Out)
 	printRow(w, "NAME", "TYPE", "HOST")
 	for _, s := range r.existing {
 		receiver, err := report.ParseReceiver(s.Labels[report.ReceiverLabel], string(s.Data[report.URLKey]))

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -48,7 +47,7 @@ func (b *backups) printList(ctx context.Context, names []string) error {
 	if err != nil {
 		return err
 	}
-	w := tabwriter.NewWriter(b.Out, 0, 8, 3, ' ', 0)
+	w := newTable(b.Out)
 	if len(names) == 0 {
 		printSeries(w, list.GetSeries())
 	} else {

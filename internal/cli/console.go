@@ -58,7 +58,24 @@ func (c *console) warnAll(warnings []string) {
 }
 
 // newTable returns a writer that aligns columns as kubectl does.
-func newTable(w io.Writer) *tabwriter.Writer { return tabwriter.NewWriter(w, 0, 8, 3, ' ', 0) }
+func newTable(w io.Writer) tableWriter {
+	buffer := bufio.NewWriter(w)
+	return tableWriter{tabwriter.NewWriter(buffer, 0, 8, 3, ' ', 0), buffer}
+}
+
+// tableWriter buffers a tabwriter.Writer, which writes each cell and each gap separately.
+type tableWriter struct {
+	*tabwriter.Writer
+	buffer *bufio.Writer
+}
+
+// Flush prints the table.
+func (t tableWriter) Flush() error {
+	if err := t.Writer.Flush(); err != nil {
+		return err
+	}
+	return t.buffer.Flush()
+}
 
 // outputFormat is the flag --output of a command that prints a table or JSON.
 type outputFormat string

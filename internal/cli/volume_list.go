@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
@@ -52,7 +51,7 @@ type volumeRow struct{ namespace, claim, node, size, status string }
 
 // printVolumes prints the table. backups is the result of lastBackups.
 func printVolumes(out io.Writer, rows []volumeRow, backups map[string]string) error {
-	w := tabwriter.NewWriter(out, 0, 8, 3, ' ', 0)
+	w := newTable(out)
 	fmt.Fprintln(w, "NAMESPACE\tCLAIM\tNODE\tSIZE\tBACKUP\tDRILL\tSTATUS")
 	for _, r := range rows {
 		key := r.namespace + "/" + r.claim
@@ -176,7 +175,7 @@ func printSnapshots(out io.Writer, list []*wherryv1.ClaimSnapshot) error {
 	if len(list) == 0 {
 		return nil
 	}
-	w := tabwriter.NewWriter(out, 0, 8, 3, ' ', 0)
+	w := newTable(out)
 	fmt.Fprintln(w, "\nNAMESPACE\tSNAPSHOT\tCLAIM\tNODE\tSIZE\tTAKEN\tSTATUS")
 	for _, s := range list {
 		var taken string
