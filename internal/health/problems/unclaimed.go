@@ -297,7 +297,7 @@ func belongsToVolume(s *search, d unclaimedData) bool {
 func subjectOfRetained(s *search, d unclaimedData) api.Key {
 	key := claimKey(d.Namespace, d.Claim)
 	if c := get[*corev1.PersistentVolumeClaim](s, key); c != nil {
-		if v := get[*corev1.PersistentVolume](s, volumeKey(c.Spec.VolumeName)); v != nil && claims.Home(v) == d.node {
+		if v := boundVolume(s, c); v != nil && claims.Home(v) == d.node {
 			return key
 		}
 	}
