@@ -12,6 +12,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/pki"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 func (c *clusterCommands) rotateCA() *cobra.Command {
@@ -75,6 +76,11 @@ func newKeyAndCSR() (key, csr []byte, err error) {
 // renewKubeconfig writes the CAs and the user's new key and certificate to the current kubeconfig and returns its
 // path. It also updates the other entries for the same cluster.
 func (c *clusterCommands) renewKubeconfig(r *wherryv1.RotateCAResponse, key []byte) (string, error) {
+	if cert := r.GetCertificate(); len(cert) > 0 { // the kubeconfig may have the only copy of the present key
+		if _, err := certparse.KeyPair(pki.EncodeCertificate(cert), key); err != nil {
+			return "", fmt.Errorf("controld has not certified the new key (%w): upgrade the cluster, and repeat the command", err)
+		}
+	}
 	loader := c.flags.ToRawKubeConfigLoader()
 	config, err := loader.RawConfig()
 	if err != nil {
