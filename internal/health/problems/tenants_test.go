@@ -118,7 +118,8 @@ func TestLyingNodeOffersNoDataToClaimsOfOthers(t *testing.T) {
 	blocked := cases()["new claim needs the space of its predecessor"]
 	cordoned := patchOf(`{n2: {spec: {unschedulable: true}}}`)
 	for _, fault := range []patch{recreated, blocked} {
-		if got, want := remedies(broken(t, fault, cordoned, lie)), remedies(broken(t, fault, cordoned)); !slices.Equal(got, want) {
+		want := remedies(broken(t, fault, cordoned))
+		if got := remedies(broken(t, fault, cordoned, lie)); len(want) == 0 || !slices.Equal(got, want) {
 			t.Errorf("the remedies are %q, want %q", got, want)
 		}
 	}

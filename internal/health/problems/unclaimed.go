@@ -308,6 +308,9 @@ func subjectOfRetained(s *search, d unclaimedData) api.Key {
 func noteRetained(s *search, key api.Key, d unclaimedData, purge string, source api.Key) {
 	f := newNote(key, aspectUnclaimed+Aspect(d.Volume), "DataUnclaimed", "there are data that no claim names")
 	f.refine(fmt.Sprintf("node %s retains %s as volume %s, which no claim names", d.node, claims.FormatSize(d.Bytes), d.Volume), source)
+	if key == nodeKey(d.node) && d.Claim != "" {
+		f.refine(fmt.Sprintf("%s; the node says that they belonged to claim %s/%s", f.Cause, d.Namespace, d.Claim), source)
+	}
 	if s.exists(key) {
 		f.suggest(purge+". To give them to a new claim", adoptData(s, d.UnclaimedData))
 	} else {
