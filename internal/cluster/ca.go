@@ -47,7 +47,7 @@ func (s *Server) RotateCA(ctx context.Context, r *wherryv1.RotateCARequest) (*wh
 func (s *signer) rotateCA(ctx context.Context, caller pki.Peer, r *wherryv1.RotateCARequest) (*wherryv1.RotateCAResponse, error) {
 	key, err := nextKeyOf(caller, r.GetCsr())
 	if err != nil {
-		return nil, apierr.BadRequest("%w", err)
+		return nil, apierr.InField("csr", apierr.BadRequest("%w", err))
 	}
 	snap, err := s.store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
