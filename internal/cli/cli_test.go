@@ -472,26 +472,6 @@ func (s *server) RotateCA(_ context.Context, r *wherryv1.RotateCARequest) (*wher
 	return &wherryv1.RotateCAResponse{Certificate: cert, Trusted: []byte("old and new")}, err
 }
 
-// An older controld ignores the certificate request.
-func TestRotationStoresNoKeyWithoutItsCertificate(t *testing.T) {
-	key, _, err := newKeyAndCSR()
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, otherCSR, err := newKeyAndCSR()
-	if err != nil {
-		t.Fatal(err)
-	}
-	answer, err := new(server).RotateCA(t.Context(), &wherryv1.RotateCARequest{Csr: otherCSR})
-	if err != nil {
-		t.Fatal(err)
-	}
-	withoutKubeconfig := &clusterCommands{}
-	if _, err := withoutKubeconfig.renewKubeconfig(answer, key); err == nil || !strings.Contains(err.Error(), "upgrade the cluster") {
-		t.Errorf("got %v, want the advice to upgrade", err)
-	}
-}
-
 // TestRotateCA checks that the rotation updates the credentials in the current
 // kubeconfig and leaves the rest unchanged.
 func TestRotateCA(t *testing.T) {

@@ -128,13 +128,15 @@ clusters:
 users:
 - {name: admin, user: {client-certificate-data: b2xk, client-key-data: a2V5}}
 `
-	renewed := "next " + string(pki.EncodeCertificate([]byte("mine")))
+	key, mine := newCredentials(t)
+	_, forAnotherKey := newCredentials(t)
+	renewed := string(key) + " " + string(pki.EncodeCertificate([]byte(mine)))
 	for _, tt := range []struct {
 		name, context, user, certificate string
 		changed                          map[string]string
 		err                              string
 	}{
-		{name: "all entries of the cluster, in both files", certificate: "mine", changed: map[string]string{
+		{name: "all entries of the cluster, in both files", certificate: mine, changed: map[string]string{
 			"first cluster c1":  "c1 new",
 			"second cluster c2": "c2 new",
 			"second user admin": renewed,
@@ -143,20 +145,21 @@ users:
 			"first cluster c1":  "c1 new",
 			"second cluster c2": "c2 new",
 		}},
-		{name: "--context", context: "work", certificate: "mine", changed: map[string]string{
+		{name: "--context", context: "work", certificate: mine, changed: map[string]string{
 			"first cluster work": "work new",
 			"first user me":      renewed,
 		}},
-		{name: "--user", context: "work", user: "admin", certificate: "mine", changed: map[string]string{
+		{name: "--user", context: "work", user: "admin", certificate: mine, changed: map[string]string{
 			"first cluster work": "work new",
 			"second user admin":  renewed,
 		}},
-		{name: "data replace references to files", context: "files", certificate: "mine", changed: map[string]string{
+		{name: "data replace references to files", context: "files", certificate: mine, changed: map[string]string{
 			"first cluster files": "files new",
 			"first user files":    renewed,
 		}},
-		{name: "an unknown context", context: "none", certificate: "mine", err: `no context "none"`},
-		{name: "an unknown cluster", context: "broken", certificate: "mine", err: "names a cluster or user"},
+		{name: "an older controld has ignored the new key", certificate: forAnotherKey, err: "upgrade the cluster"},
+		{name: "an unknown context", context: "none", certificate: mine, err: `no context "none"`},
+		{name: "an unknown cluster", context: "broken", certificate: mine, err: "names a cluster or user"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -172,9 +175,23 @@ users:
 			_, err := c.renewKubeconfig(&wherryv1.RotateCAResponse{
 				Trusted:     []byte("new"),
 				Certificate: []byte(tt.certificate),
-			}, []byte("next"))
+			}, key)
 			checkError(t, err, tt.err)
 			checkEqual(t, "credentials", credentialsIn(t, files...), want)
 		})
 	}
+}
+
+// newCredentials returns a key (PEM) and its certificate (DER).
+func newCredentials(t *testing.T) (key []byte, certificate string) {
+	t.Helper()
+	key, csr, err := newKeyAndCSR()
+	if err != nil {
+		t.Fatal(err)
+	}
+	answer, err := new(server).RotateCA(t.Context(), &wherryv1.RotateCARequest{Csr: csr})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return key, string(answer.GetCertificate())
 }
