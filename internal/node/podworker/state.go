@@ -387,7 +387,7 @@ func (c *container) resume(pod *corev1.Pod, maxBackOff time.Duration) {
 	}
 	if c.current != nil && c.current.reason != nodeShutdown {
 		c.fails = min(c.starts, maxFails)
-		if c.current.resetsBackOff(pod) {
+		if !c.current.StartedAt.IsZero() && c.current.resetsBackOff(pod) {
 			c.fails = 1
 		}
 		c.retryAt = c.current.FinishedAt.Add(restartDelay(pod, c.fails-1, maxBackOff))
