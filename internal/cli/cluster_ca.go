@@ -11,8 +11,8 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
-	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/pki"
 )
 
 func (c *clusterCommands) rotateCA() *cobra.Command {
