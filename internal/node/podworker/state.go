@@ -248,7 +248,7 @@ func newState(
 		}
 	}
 	for _, c := range s.containers {
-		c.resume(pod, maxBackOff)
+		c.resume(pod, maxBackOff, now)
 	}
 	if hasCondition(known, corev1.PodResizeInProgress, corev1.ConditionTrue) {
 		s.resize = &resizing{from: podTotals(pod)}
@@ -376,7 +376,7 @@ func (s *state) adopt(rc runtime.Container) {
 }
 
 // resume restores a container's position in its back-off.
-func (c *container) resume(pod *corev1.Pod, maxBackOff time.Duration) {
+func (c *container) resume(pod *corev1.Pod, maxBackOff time.Duration, now time.Time) {
 	endUnhandled := c.current != nil && c.current.reason == ""
 	if endUnhandled || c.current.running() {
 		c.fails = min(c.starts-1, maxFails)
@@ -388,9 +388,13 @@ func (c *container) resume(pod *corev1.Pod, maxBackOff time.Duration) {
 	if c.current != nil && c.current.reason != nodeShutdown {
 		c.fails = min(c.starts, maxFails)
 		if !c.current.StartedAt.IsZero() && c.current.resetsBackOff(pod) {
-			c.fails = 1
+			c.fails = 1 // the first failure has no delay
 		}
-		c.retryAt = c.current.FinishedAt.Add(restartDelay(pod, c.fails-1, maxBackOff))
+		ended := c.current.FinishedAt
+		if ended.After(now) { // the machine has booted with an earlier time
+			ended = now
+		}
+		c.retryAt = ended.Add(restartDelay(pod, c.fails-1, maxBackOff))
 	}
 }
 

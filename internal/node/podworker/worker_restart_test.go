@@ -166,6 +166,11 @@ func TestEarlierRestartsDelayNoBoot(t *testing.T) {
 		"the clock is behind": func() corev1.ContainerState {
 			return corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: at(30 * time.Minute)}}
 		},
+		"the clock is behind the end": func() corev1.ContainerState {
+			state := endedAfter(time.Minute, lostReason)
+			state.Terminated.FinishedAt = at(30 * time.Minute)
+			return state
+		},
 		"the power fails during a boot":    func() corev1.ContainerState { return endedAfter(time.Minute, lostReason) },
 		"the power fails after a long run": func() corev1.ContainerState { return endedAfter(goodRun, "Error") },
 	} {
