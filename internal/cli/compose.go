@@ -107,14 +107,13 @@ func (c *composeCommands) withFile(
 func (c *composeCommands) withName(
 	services func(args []string) []string, f func(context.Context, *deploy.Project, []string) error,
 ) func(*cobra.Command, []string) error {
-	return run(func(ctx context.Context, args []string) error {
+	withoutFile := func(ctx context.Context, p *deploy.Project, _ *project.Project, args []string) error {
+		return f(ctx, p, args)
+	}
+	return func(cmd *cobra.Command, args []string) error {
 		c.files.NameOnly = true
-		load := func() (string, error) {
-			name, _, err := c.findName(ctx, services(args))
-			return name, err
-		}
-		return c.open(ctx, load, func(p *deploy.Project) error { return f(ctx, p, args) })
-	})
+		return c.withFileIfAny(services, withoutFile)(cmd, args)
+	}
 }
 
 // withFileIfAny is withFile for a command that also works with the project's name alone. The file is then nil.

@@ -2,11 +2,10 @@ package movecheck
 
 import (
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
 
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 	"github.com/wherry-project/wherry/internal/settings"
 )
 
@@ -137,13 +136,11 @@ func settingGuards(source, key, value string) []guard {
 }
 
 // harmlessDirectives matches the first words of the statements in a snippet that refuse nobody.
-var harmlessDirectives = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`header|timeout|buffer|_log$|^(gzip|brotli|client_|log_|proxy_cache|proxy_cookie|sub_filter)|` +
-		`^(if|location|set|expires|charset|default_type|proxy_http_version|proxy_redirect)$`)
-})
+var harmlessDirectives = lazyregexp.New(`header|timeout|buffer|_log$|^(gzip|brotli|client_|log_|proxy_cache|proxy_cookie|sub_filter)|` +
+	`^(if|location|set|expires|charset|default_type|proxy_http_version|proxy_redirect)$`)
 
 // stringsAndComments matches the parts of a snippet in which a semicolon ends no statement.
-var stringsAndComments = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)(^|\s)("[^"]*"|'[^']*'|#.*)`) })
+var stringsAndComments = lazyregexp.New(`(?m)(^|\s)("[^"]*"|'[^']*'|#.*)`)
 
 // snippetGuards reads a piece of a proxy's own configuration. A statement that is not known counts as a restriction.
 func snippetGuards(source, snippet string) (list []guard) {

@@ -1,7 +1,6 @@
 package movecheck
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds/node"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/support"
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 	"github.com/wherry-project/wherry/internal/cli/definitions"
 	"github.com/wherry-project/wherry/internal/cli/movecheck/inventory"
 	"github.com/wherry-project/wherry/internal/settings"
@@ -85,7 +85,7 @@ func reportProgram(o *object, p *program, r *report) {
 }
 
 // placeholder matches the variables of Flux, envsubst, templates and Argo CD's plug-ins, in JSON. {{NAME}} is for an application.
-var placeholder = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\$\{[A-Za-z_]|\{\{[^A-Z]|\\u003c(path|secret):`) })
+var placeholder = lazyregexp.New(`\$\{[A-Za-z_]|\{\{[^A-Z]|\\u003c(path|secret):`)
 
 const unrendered = "has variables, so the findings may be incomplete; substitute them, as `flux build` or `envsubst` does"
 

@@ -1,22 +1,18 @@
 package movecheck
 
 import (
-	"regexp"
 	"strings"
-	"sync"
+
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 )
 
 // Traefik has no middleware that refuses a path or demands a key, so people use matches and redirects for that.
 
 var (
-	protocolMatch = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`(?i)header\w*\(.(upgrade|connection|content-type)`)
-	})
-	selectiveMatch = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`(?i)(header|query|method)\w*\(|![\s(]*(path|host)`)
-	})
+	protocolMatch  = lazyregexp.New(`(?i)header\w*\(.(upgrade|connection|content-type)`)
+	selectiveMatch = lazyregexp.New(`(?i)(header|query|method)\w*\(|![\s(]*(path|host)`)
 	// namedPath matches a letter after a slash, once the slashes outside the path are gone.
-	namedPath = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`/.*[A-Za-z]`) })
+	namedPath = lazyregexp.New(`/.*[A-Za-z]`)
 )
 
 // matchGuards returns the conditions in the matches of an IngressRoute that an Ingress cannot have, except those for a protocol.

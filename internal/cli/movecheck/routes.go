@@ -2,16 +2,15 @@ package movecheck
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
 
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routing"
 )
@@ -121,7 +120,7 @@ func ingressClassOf(o *object) string {
 	return cmp.Or(text(o.spec(), "ingressClassName"), o.Annotations["kubernetes.io/ingress.class"])
 }
 
-var traefikHosts = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`Host(?:SNI)?\(([^)]*)\)`) })
+var traefikHosts = lazyregexp.New(`Host(?:SNI)?\(([^)]*)\)`)
 
 func foreignRoute(c *cluster, o *object) *route {
 	hosts := texts(o.spec(), "hosts", "host", "virtualhost.fqdn", "http.match.hosts")

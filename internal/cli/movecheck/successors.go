@@ -3,13 +3,12 @@ package movecheck
 import (
 	"maps"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 )
 
 // isReplaced reports whether the routes that would get a route's requests have a replacement for its guard.
@@ -66,9 +65,7 @@ func (s *survey) exemptions(r *route, g guard) (matches []string) {
 	return matches
 }
 
-var onlyHostAndPaths = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^((Host|Path|PathPrefix)\([^)]*\)|[\s&|()])*$`)
-})
+var onlyHostAndPaths = lazyregexp.New(`^((Host|Path|PathPrefix)\([^)]*\)|[\s&|()])*$`)
 
 // priority returns Traefik's rank for a rule. The default is the length of its match.
 func priority(rule any) int {

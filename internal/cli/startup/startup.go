@@ -16,7 +16,7 @@ func init() {
 	useHugePages()
 	postponeCollection()
 	// kubectl would compress, unpack and parse a catalog of messages, even for English. Wherry's own texts have no translations.
-	// The call fails, at no cost but time, if this module's path sorts after k8s.io.
+	// Go initializes packages in the order of their paths. If kubectl's came first, this call fails, and the start is only slower.
 	_ = i18n.SetLoadTranslationsFunc(func() error { return nil })
 	if RunsCompose() {
 		gettext.BindLocale(withoutHelp{gettext.New("", "")})
