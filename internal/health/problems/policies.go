@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
@@ -16,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/labelselector"
 	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 	"github.com/wherry-project/wherry/internal/routecompiler/view"
@@ -47,7 +47,6 @@ type policyCheck struct {
 	search    *search
 	policies  answers[string, []*networkingv1.NetworkPolicy]
 	pods      answers[string, []*corev1.Pod]
-	selectors answers[*metav1.LabelSelector, labels.Selector]
 	obstacles answers[podPort, obstacle]
 	ports     answers[*corev1.Pod, podspec.NamedPorts]
 	sizes     answers[*networkingv1.NetworkPolicy, int]
@@ -163,7 +162,7 @@ func (c *policyCheck) obstacleAt(pod *corev1.Pod, port int32) obstacle {
 func (c *policyCheck) checkEnd(f flow, end *corev1.Pod, direction networkingv1.PolicyType) (first obstacle) {
 	for _, p := range c.policiesIn(end.Namespace) {
 		c.work[c.source] += c.sizes.get(p, p.Spec.Size)
-		if !slices.Contains(p.Spec.PolicyTypes, direction) || !c.matches(&p.Spec.PodSelector, end.Labels) {
+		if !slices.Contains(p.Spec.PolicyTypes, direction) || !labelselector.Matches(&p.Spec.PodSelector, end.Labels) {
 			continue
 		}
 		if c.allows(p, f, direction) {
@@ -191,24 +190,14 @@ func (c *policyCheck) isAmong(pod *corev1.Pod, peers []networkingv1.NetworkPolic
 		switch {
 		case peer.IPBlock != nil:
 			return isInBlock(pod, peer.IPBlock)
-		case peer.PodSelector != nil && !c.matches(peer.PodSelector, pod.Labels):
+		case peer.PodSelector != nil && !labelselector.Matches(peer.PodSelector, pod.Labels):
 			return false
 		case peer.NamespaceSelector == nil:
 			return pod.Namespace == namespace
 		}
 		home, ok := c.search.snap.Get(namespaceKey(pod.Namespace))
-		return ok && c.matches(peer.NamespaceSelector, home.Index.Labels)
+		return ok && labelselector.Matches(peer.NamespaceSelector, home.Index.Labels)
 	})
-}
-
-func (c *policyCheck) matches(selector *metav1.LabelSelector, set map[string]string) bool {
-	return c.selectors.get(selector, func() labels.Selector {
-		parsed, err := metav1.LabelSelectorAsSelector(selector)
-		if err != nil {
-			return labels.Nothing() // as on the nodes
-		}
-		return parsed
-	}).Matches(labels.Set(set))
 }
 
 // isInBlock reports whether a block has any address of a pod.
