@@ -66,8 +66,8 @@ func TestComposeHasHelpWithoutKubectlsTexts(t *testing.T) {
 }
 
 func TestComposeUsesOnlyRegisteredGroups(t *testing.T) {
-	out, err := exec.CommandContext(t.Context(), "sh", "-c",
-		`grep -rhoE '\.[A-Z][A-Za-z]+V[0-9]\w*\(\)' compose* history.go restore.go volume.go | sort -u`).Output()
+	out, err := exec.CommandContext(t.Context(), "bash", "-o", "pipefail", "-c",
+		`grep -rhoE '\.[A-Z][A-Za-z]+V[0-9]\w*\(\)' compose* history.go restore.go restore_print.go volume.go | sort -u`).Output()
 	if want := ".AppsV1()\n.BatchV1()\n.CoreV1()\n"; err != nil || string(out) != want {
 		t.Errorf("the typed clients are %q, %v; want %q, or check that package composeinit keeps the others", out, err, want)
 	}

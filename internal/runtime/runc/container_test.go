@@ -278,8 +278,12 @@ func TestContainerSeesItsOwnCgroup(t *testing.T) {
 	if got := p.exec(c.ID, runtime.ExecConfig{Args: args("read", file)}); got != "123" {
 		t.Errorf("%s is %q", file, got)
 	}
-	if got, want := procFile(t, c.PID, "timerslack_ns"), procFile(t, os.Getpid(), "timerslack_ns"); got != want {
-		t.Errorf("the timer slack is %s ns, not %s", got, want)
+	const usualSlack = "50000"
+	if got := strings.TrimSpace(procFile(t, c.PID, "timerslack_ns")); got != usualSlack {
+		t.Errorf("the timer slack is %s ns, want %s", got, usualSlack)
+	}
+	if got := p.exec(c.ID, runtime.ExecConfig{Args: args("read", "/proc/self/timerslack_ns")}); got != usualSlack {
+		t.Errorf("the timer slack of an exec is %s ns, want %s", got, usualSlack)
 	}
 }
 

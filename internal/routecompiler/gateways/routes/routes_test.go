@@ -32,8 +32,8 @@ func TestDefaults(t *testing.T) {
 		if len(s.Rules) != 1 || s.Matches != 1 || !slices.Equal(s.Hostnames, []string{routing.AnyHost}) {
 			t.Fatalf("an empty %s is %+v, want one rule with one match for any host", kind, s)
 		}
-		if r := s.Rules[0]; describe(r.Matches[0]) != want || r.Fault.Exists() {
-			t.Errorf("an empty %s has the rule %+v, want the path %q and no fault", kind, r, want)
+		if r := s.Rules[0]; describe(r.Matches[0]) != want || r.Fault.Exists() || r.Auth != nil {
+			t.Errorf("an empty %s has the rule %+v, want the path %q, no fault and no login", kind, r, want)
 		}
 	}
 }
