@@ -79,8 +79,9 @@ func (c comparison) results(about string) *table {
 func (c comparison) costs() *table {
 	t := &table{
 		title: "Work beside " + c.peerName,
-		about: "Processor time is that of the whole host, until it is idle again. System calls are counted in one further round.",
-		head:  []string{"", "processor time", c.peerName, "times better", "system calls", c.peerName},
+		about: "Processor time is that of the whole host, until it is idle again. System calls are counted in one further round, " +
+			"with the idle work of that moment, so small counts can differ twofold between runs.",
+		head: []string{"", "processor time", c.peerName, "times better", "system calls", c.peerName},
 	}
 	for i, own := range c.wherry {
 		if peer := c.peer[i]; own.processor != nil {
