@@ -259,7 +259,7 @@ func (s *starter) scheduleRestart(p *podRecord, c *container) {
 		c.fails = 0
 	}
 	delay := restartDelay(p.pod, c.fails, p.state.maxBackOff)
-	c.retryAt = r.FinishedAt.Add(delay)
+	c.delayRestart(delay, time.Now())
 	c.fails = min(c.fails+1, maxFails)
 	if ruleAction(p.spec(c.name), r.ExitCode) == corev1.ContainerRestartRuleActionRestartAllContainers &&
 		!p.ending() && !p.over() {

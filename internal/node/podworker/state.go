@@ -390,12 +390,17 @@ func (c *container) resume(pod *corev1.Pod, maxBackOff time.Duration, now time.T
 		if !c.current.StartedAt.IsZero() && c.current.resetsBackOff(pod) {
 			c.fails = 1 // the first failure has no delay
 		}
-		ended := c.current.FinishedAt
-		if ended.After(now) { // the machine has booted with an earlier time
-			ended = now
-		}
-		c.retryAt = ended.Add(restartDelay(pod, c.fails-1, maxBackOff))
+		c.delayRestart(restartDelay(pod, c.fails-1, maxBackOff), now)
 	}
+}
+
+// delayRestart counts a delay from the end of the newest run, or from now if the machine has booted with an earlier time.
+func (c *container) delayRestart(delay time.Duration, now time.Time) {
+	ended := c.current.FinishedAt
+	if ended.After(now) {
+		ended = now
+	}
+	c.retryAt = ended.Add(delay)
 }
 
 // observe records the end of a container.
