@@ -178,7 +178,7 @@ func (a *authenticator) authResponse() (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	res, err := transport.RoundTrip(req)
+	res, err := sendBy(transport, req)
 	if err != nil {
 		return nil, err
 	}

@@ -133,7 +133,7 @@ func (p *Proxy) send(r *http.Request, b *backend, m connectMethod) (res *http.Re
 				return err
 			}
 		}
-		res, err = transport.RoundTrip(attempt) //nolint:bodyclose // the caller closes it
+		res, err = sendBy(transport, attempt) //nolint:bodyclose // the caller closes it
 		return err
 	})
 	return res, err

@@ -170,7 +170,9 @@ func (p *Proxy) connectTo(ctx context.Context, e *endpoint, m connectMethod, con
 	}
 	conn, err := p.connect(ctx, e.destination, m.protocol, config)
 	if err != nil {
-		e.failed.Store(new(time.Now()))
+		if !errors.Is(ctx.Err(), context.Canceled) {
+			e.failed.Store(new(time.Now()))
+		}
 		return nil, fmt.Errorf("%w: %w", errConnect, err)
 	}
 	e.failed.Store(nil)
@@ -178,11 +180,10 @@ func (p *Proxy) connectTo(ctx context.Context, e *endpoint, m connectMethod, con
 }
 
 // newTransport returns a transport whose connect also makes the TLS handshake, if the protocol has one.
-func (p *Proxy) newTransport(protocol routing.Protocol, connect func(context.Context, string, string) (net.Conn, error)) *http.Transport {
+func (p *Proxy) newTransport(protocol routing.Protocol, connect dialFunc) *http.Transport {
 	t := &http.Transport{
-		DialContext:            connect,
-		TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, // for authentication servers, as in ingress-nginx
-		TLSHandshakeTimeout:    p.wait.connect,
+		DialContext:            p.limitDetached(connect),
+		DialTLSContext:         p.limitDetached(p.withUnverifiedTLS(connect)), // for an auth-url with https
 		Protocols:              new(http.Protocols),
 		DisableCompression:     true,
 		MaxIdleConnsPerHost:    1024,
@@ -190,7 +191,7 @@ func (p *Proxy) newTransport(protocol routing.Protocol, connect func(context.Con
 		MaxResponseHeaderBytes: 128 << 10,
 	}
 	if isTLS(protocol) {
-		t.DialTLSContext = connect
+		t.DialTLSContext = t.DialContext
 	}
 	t.Protocols.SetHTTP1(!isHTTP2(protocol))
 	if isHTTP2(protocol) {
@@ -217,12 +218,7 @@ func (p *Proxy) connect(ctx context.Context, to destination, protocol routing.Pr
 			config.NextProtos = []string{"h2"}
 		}
 	}
-	secure := tls.Client(conn, config)
-	if err := secure.HandshakeContext(ctx); err != nil {
-		conn.Close()
-		return nil, err
-	}
-	return secure, nil
+	return startTLS(ctx, conn, config)
 }
 
 // backendCiphers returns Go's secure cipher suites, and the AES suites with RSA key exchange: nginx accepts these, and

@@ -151,7 +151,7 @@ func (f *forwarder) RoundTrip(out *http.Request) (*http.Response, error) {
 		tried = append(tried, f.endpoint)
 
 		attempt, body, progress := f.newAttempt(out, method)
-		res, err := transport.RoundTrip(attempt)
+		res, err := sendBy(transport, attempt)
 		if err != nil && errors.Is(context.Cause(attempt.Context()), errAttemptTimeout) {
 			err = errAttemptTimeout
 		}

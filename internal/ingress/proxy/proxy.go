@@ -63,6 +63,7 @@ type Proxy struct {
 	table    atomic.Pointer[table]
 
 	unrouted, retries atomic.Uint64
+	dials             atomic.Int64 // in progress
 }
 
 // waits has the time limits for other parties. Tests on the real clock raise them.

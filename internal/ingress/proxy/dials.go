@@ -1,0 +1,63 @@
+package proxy
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"net/http"
+)
+
+// maxDetachedDials limits the dials that may outlive their request. net/http lets each dial finish for the sake of later requests,
+// so a client that cancels requests could pile up handshakes with a server that stalls.
+const maxDetachedDials = 64
+
+type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// requestContextKey is the key under which a dial finds the context of its request.
+type requestContextKey struct{}
+
+// sendBy sends a request by a transport from newTransport.
+func sendBy(t *http.Transport, r *http.Request) (*http.Response, error) {
+	return t.RoundTrip(r.WithContext(context.WithValue(r.Context(), requestContextKey{}, r.Context())))
+}
+
+// limitDetached makes the dials beyond maxDetachedDials end with their request.
+func (p *Proxy) limitDetached(dial dialFunc) dialFunc {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		pending := p.dials.Add(1)
+		defer p.dials.Add(-1)
+		request, ok := ctx.Value(requestContextKey{}).(context.Context)
+		if !ok || pending <= maxDetachedDials {
+			return dial(ctx, network, address)
+		}
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		stop := context.AfterFunc(request, cancel)
+		defer stop()
+		return dial(ctx, network, address)
+	}
+}
+
+// withUnverifiedTLS adds a handshake to a dial. As in ingress-nginx, an authentication server may have any certificate.
+func (p *Proxy) withUnverifiedTLS(dial dialFunc) dialFunc {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		ctx, cancel := context.WithTimeout(ctx, p.wait.connect)
+		defer cancel()
+		name, _, _ := net.SplitHostPort(address) // dial has parsed it
+		return startTLS(ctx, conn, &tls.Config{InsecureSkipVerify: true, ServerName: name})
+	}
+}
+
+// startTLS makes a client's handshake, and closes the connection if that fails.
+func startTLS(ctx context.Context, conn net.Conn, config *tls.Config) (net.Conn, error) {
+	secure := tls.Client(conn, config)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return secure, nil
+}
