@@ -122,8 +122,22 @@ func (i Image) HasHad(ref string) bool {
 	return err == nil && slices.Contains(slices.Concat(i.RepoTags, i.FormerTags), name.tagged())
 }
 
-// Names returns all names of the image, digests first, as in a Node's status.
-func (i Image) Names() []string { return slices.Concat(i.RepoDigests, i.RepoTags) }
+// Pods can pull one image under any number of names, but the size of a Node is limited.
+const (
+	maxStatusNames      = 5 // as in the kubelet
+	maxStatusNameLength = 512
+)
+
+// Names returns the names that a Node's status lists, digests first. If there are too many, it prefers one digest and then tags.
+func (i Image) Names() []string {
+	tooLong := func(name string) bool { return len(name) > maxStatusNameLength }
+	digests := slices.DeleteFunc(slices.Clone(i.RepoDigests), tooLong)
+	tags := slices.DeleteFunc(slices.Clone(i.RepoTags), tooLong)
+	roomForDigests := max(maxStatusNames-len(tags), 1)
+	digests = digests[:min(len(digests), roomForDigests)]
+	tags = tags[:min(len(tags), maxStatusNames-len(digests))]
+	return slices.Concat(digests, tags)
+}
 
 // Collection configures one round of garbage collection.
 type Collection struct {

@@ -401,3 +401,19 @@ func TestCloseEndsPulls(t *testing.T) {
 		t.Errorf("after Close: %v", err)
 	}
 }
+
+func TestNamesInTheStatusAreLimited(t *testing.T) {
+	long := strings.Repeat("x", 513)
+	for _, tt := range []struct{ name, digests, tags, want string }{
+		{"few", "@a @b", "a b", "@a @b a b"},
+		{"many of both", "@a @b @c @d @e @f", "a b c d e f", "@a a b c d"},
+		{"many digests", "@a @b @c @d @e @f", "a", "@a @b @c @d a"},
+		{"only tags", "", "a b c d e f", "a b c d e"},
+		{"long", long + " @a", long + " a", "@a a"},
+	} {
+		img := Image{RepoDigests: strings.Fields(tt.digests), RepoTags: strings.Fields(tt.tags)}
+		if got := strings.Join(img.Names(), " "); got != tt.want {
+			t.Errorf("%s: got the names %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
