@@ -46,12 +46,12 @@ const shortPath = 100
 // Size returns the total size of the added files, in bytes, with entrySize for each element of their paths.
 func (f *Files) Size() int { return f.size }
 
-// MemorySize returns the bytes of memory that the files take: whole pages if Memory is set, and otherwise 0.
+// MemorySize returns the bytes of memory that the files take: whole pages, entries and the links to them. It is 0 unless Memory is set.
 func (f *Files) MemorySize() int64 {
 	if !f.Memory {
 		return 0
 	}
-	return int64(f.pages) * int64(os.Getpagesize())
+	return int64(f.pages)*int64(os.Getpagesize()) + 2*entrySize*int64(f.entries)
 }
 
 type file struct {

@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 
@@ -76,5 +77,48 @@ func TestEachVolumeCountsAtItsLargestSize(t *testing.T) {
 	}
 	if got := p.limits().Memory >> 20; got != 6 {
 		t.Errorf("the limit is %d MiB, want 6", got)
+	}
+}
+
+func TestEmptyFilesCountAgainstTheMemoryLimit(t *testing.T) {
+	files := &volumes.Files{Memory: true}
+	for i := range 1024 {
+		files.Add(fmt.Sprint("file", i), nil, 0o600)
+	}
+	p := &podRecord{pod: podOf(corev1.RestartPolicyAlways, sized(con("a", "serve"), "cpu=100m memory=8Mi"))}
+	cfg := volumes.Config{Volumes: []volumes.Volume{{Name: "v", Files: files}}}
+	if err := (resizer{}).chargeFiles(t.Context(), p, &cfg); err != nil {
+		t.Fatal(err)
+	}
+	if got := p.limits().Memory >> 20; got != 6 {
+		t.Errorf("the limit is %d MiB, want 6", got)
+	}
+}
+
+// TestLimitOfFilesHoldsAcrossUpdates fills the last volume, and then the first.
+func TestLimitOfFilesHoldsAcrossUpdates(t *testing.T) {
+	large := &corev1.Secret{Data: map[string][]byte{}}
+	for i := range 40 << 10 { // each key counts as 1 KiB
+		large.Data[fmt.Sprint("file", i)] = nil
+	}
+	pod := podOf(corev1.RestartPolicyAlways, con("a"))
+	for _, name := range []string{"first", "last"} {
+		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: name,
+			VolumeSource: corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: name}}})
+	}
+	mountAll(pod)
+	w, cl := lone(t, pod)
+	w.volumes.store = nil
+	cl.secrets["demo/first"] = &corev1.Secret{}
+	cl.secrets["demo/last"] = large
+	for range 2 { // the same files count once
+		if err := w.volumes.apply(t.Context(), w.record); err != nil {
+			t.Fatal(err)
+		}
+	}
+	cl.secrets["demo/first"] = large
+	cfg, err := w.volumes.translator(w.record).config(t.Context(), volumeNames(&pod.Spec.Containers[0]))
+	if !errors.Is(err, errTooLarge) || len(cfg.Volumes) != 0 {
+		t.Errorf("%d volumes would be written, with the error %v; want none, and %v", len(cfg.Volumes), err, errTooLarge)
 	}
 }

@@ -26,6 +26,7 @@ type volumeTranslator struct {
 	cluster   Cluster
 	token     TokenSource
 	projector projector
+	peakSizes map[string]int // see podVolumes.peakSizes
 }
 
 // config translates the volumes that are used. With an error, it still returns the volumes that it could
@@ -44,6 +45,9 @@ func (t volumeTranslator) config(ctx context.Context, used map[string]bool) (vol
 	}
 	cfg.Tokens = t.volumeToken
 	files := 0
+	for _, size := range t.peakSizes {
+		files += size
+	}
 	var failed error
 	for i := range t.pod.Spec.Volumes {
 		spec := &t.pod.Spec.Volumes[i]
@@ -56,7 +60,7 @@ func (t volumeTranslator) config(ctx context.Context, used map[string]bool) (vol
 			continue
 		}
 		if err == nil && v.Files != nil {
-			files += v.Files.Size()
+			files += max(v.Files.Size()-t.peakSizes[spec.Name], 0)
 			err = checkSize(files)
 		}
 		switch {

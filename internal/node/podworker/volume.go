@@ -79,6 +79,9 @@ type podVolumes struct {
 	replicated map[string]bool
 	// hostPaths has the names of the volumes that are host paths.
 	hostPaths map[string]bool
+	// peakSizes has the largest Files.Size so far of each volume, by name. These sizes count against maxFiles, because a volume
+	// keeps its files if an update skips it or fails.
+	peakSizes map[string]int
 
 	mu     sync.Mutex
 	byName map[string]string // replaced, never modified
@@ -159,6 +162,11 @@ func (v *podVolumes) mount(ctx context.Context, p *podRecord, used map[string]bo
 	// After a failure the other volumes are still updated: a token in them may expire soon.
 	cfg, failed := v.translator(p).config(ctx, used)
 	failed = errors.Join(failed, v.resizer.chargeFiles(ctx, p, &cfg))
+	for _, volume := range cfg.Volumes {
+		if volume.Files != nil {
+			v.peakSizes[volume.Name] = max(v.peakSizes[volume.Name], volume.Files.Size())
+		}
+	}
 	paths := map[string]string{}
 	if v.store != nil { // also without volumes, for the pod's directory
 		var err error
@@ -188,10 +196,11 @@ func (v *podVolumes) mount(ctx context.Context, p *podRecord, used map[string]bo
 // translator returns a translator for the current version of the pod.
 func (v *podVolumes) translator(p *podRecord) volumeTranslator {
 	return volumeTranslator{
-		pod:     p.pod,
-		firstID: p.state.firstID,
-		cluster: v.cluster,
-		token:   v.token,
+		pod:       p.pod,
+		firstID:   p.state.firstID,
+		cluster:   v.cluster,
+		token:     v.token,
+		peakSizes: v.peakSizes,
 		projector: projector{
 			pod:          p.pod,
 			cluster:      v.cluster,

@@ -119,6 +119,7 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		resizer:       w.resizer,
 		replicated:    map[string]bool{},
 		hostPaths:     map[string]bool{},
+		peakSizes:     map[string]int{},
 	}
 	configs := configBuilder{
 		journalLogs:   n.JournalLogs,
