@@ -63,7 +63,7 @@ const maxConflicts = 5
 func (s *Scheduler) evict(ctx context.Context, victim *placed, by *corev1.Pod, node string) error {
 	key := api.Key{Resource: "pods", Namespace: victim.namespace, Name: victim.name}
 	var conflict error
-	for range maxConflicts {
+	for attempt := range maxConflicts {
 		snap, err := s.src.Snapshot(ctx, store.At{Level: store.Any})
 		if err != nil {
 			return err
@@ -75,7 +75,11 @@ func (s *Scheduler) evict(ctx context.Context, victim *placed, by *corev1.Pod, n
 		if string(pod.UID) != victim.uid || pod.DeletionTimestamp != nil {
 			return nil // the victim is gone or leaving, and a new pod with its name was not chosen
 		}
-		if err = s.preempted(ctx, pod.DeepCopy()); err == nil {
+		marked := pod.DeepCopy()
+		if attempt == maxConflicts-1 {
+			marked.ResourceVersion = "" // or a node could prevent the deletion by rewriting the pod's status
+		}
+		if err = s.preempted(ctx, marked); err == nil {
 			err = s.writer.Delete(ctx, key, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(victim.uid)})
 		}
 		if errors.Is(err, apierr.ErrConflict) || errors.Is(err, apierr.ErrNotFound) {

@@ -77,6 +77,7 @@ func (c controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconcil
 
 func (c controller) evict(ctx context.Context, pod *corev1.Pod, now time.Time) error {
 	marked := pod.DeepCopy()
+	marked.ResourceVersion = "" // or a node could prevent the deletion by rewriting the pod's status
 	if podstate.SetDisrupted(marked, "DeletionByDeviceTaintManager", "Device Taint manager: deleting due to NoExecute taint", now) {
 		if _, err := c.write.UpdateStatus(ctx, marked); err != nil {
 			return apierr.IgnoreNotFound(err)

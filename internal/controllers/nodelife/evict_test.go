@@ -14,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/settings"
@@ -329,4 +330,36 @@ func TestStatusBeforeHeartbeat(t *testing.T) {
 		w.ready("n0")
 		w.expect(60, "n0 lost 110; ")
 	})
+}
+
+// TestLyingNodePreventsNoEviction lets a tainted node rewrite its own status and its pod's after the controller has read them.
+func TestLyingNodePreventsNoEviction(t *testing.T) {
+	for _, status := range []corev1.ConditionStatus{corev1.ConditionTrue, corev1.ConditionUnknown} {
+		codec := api.NewCodec(kinds.Table(), 1<<20)
+		w := &outageCluster{t: t, st: store.NewLocal(codec)}
+		server := testcluster.New(t, apiserver.Config{Store: w.st, Codec: codec, Roles: reconcile.Roles(Identity)})
+		w.admin = server.As(testcluster.Admin)
+		w.do(w.admin.Create(t.Context(), node("", corev1.Taint{Key: "out", Effect: corev1.TaintEffectNoExecute})))
+		w.pod("p", "n")
+		stored := func() *corev1.Pod {
+			p, err := store.Get[*corev1.Pod](w.st.Mem().Snapshot(), api.Key{Resource: "pods", Namespace: "default", Name: "p"})
+			w.do(nil, err)
+			return p.DeepCopy()
+		}
+		report := func(message string) {
+			n := w.node("n")
+			n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: status, Message: message}}
+			w.do(w.admin.UpdateStatus(t.Context(), n))
+			p := stored()
+			p.Status.Message = message
+			w.do(w.admin.UpdateStatus(t.Context(), p))
+		}
+		report("first")
+		read := w.st.Mem().Snapshot()
+		report("second")
+		_, err := New(server.As(Identity.User), w, w.lastSeen, w.lag).Reconcile(t.Context(), read, reconcile.Key{Name: "n"})
+		if p := stored(); p.DeletionTimestamp == nil || podstate.Condition(p, corev1.DisruptionTarget) == nil {
+			t.Errorf("Ready=%s: the pod is not evicted; conditions %v, error %v", status, p.Status.Conditions, err)
+		}
+	}
 }

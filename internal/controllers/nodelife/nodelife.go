@@ -96,22 +96,46 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		return 0, err
 	}
 	node := shared.DeepCopy()
+	written, requeueAfter, failed := c.updateNode(ctx, node, now, grace)
+	settled := !written && failed == nil
+	if !settled {
+		requeueAfter = time.Millisecond // continue from the written state
+		// The taints for the node's conditions may be outdated. Foreign taints still evict, because a node can keep itself unsettled.
+		node.Spec.Taints = taints(node, now, false)
+	}
+	due, err := c.evict(ctx, s, node, set, now)
+	failed = errors.Join(failed, err)
+	if due > 0 {
+		requeueAfter = min(requeueAfter, due)
+	}
+	// A node that sends heartbeats, even if it is not ready, reports the readiness of its pods itself.
+	// This step comes last, because evict would overwrite its result with the snapshot's status.
+	if ready := condition(node, corev1.NodeReady); settled && ready != nil && ready.Status == corev1.ConditionUnknown {
+		failed = errors.Join(failed, c.unready(ctx, s, node.Name))
+	}
+	return requeueAfter, failed
+}
+
+// updateNode makes the next change to a node's conditions or taints. If no change is needed, it returns when to check next.
+func (c *controller) updateNode(
+	ctx context.Context, node *corev1.Node, now time.Time, grace time.Duration,
+) (written bool, requeueAfter time.Duration, err error) {
 	silent := c.silence(node, now)
-	requeueAfter := grace - silent
+	requeueAfter = grace - silent
 	if silent >= grace {
 		requeueAfter = grace
 		if forget(node, now) {
 			if _, err := c.write.UpdateStatus(ctx, node); err != nil {
-				return 0, err
+				return false, 0, err
 			}
 			c.returned.Store(node.Name, time.Time{})
 			c.events.Event(node, corev1.EventTypeNormal, "NodeNotReady", fmt.Sprintf("Node %s status is now: NodeNotReady", node.Name))
-			return time.Millisecond, nil // continue from the written state
+			return true, 0, nil
 		}
 	}
 	written, next, err := c.updateStale(ctx, node, now)
 	if written || err != nil {
-		return time.Millisecond, err
+		return written, 0, err
 	}
 	requeueAfter = min(requeueAfter, next)
 	ready := condition(node, corev1.NodeReady)
@@ -119,26 +143,13 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	want := taints(node, now, bad && c.zones.mayEvict(node, now, grace))
 	if !equality.Semantic.DeepEqual(want, node.Spec.Taints) {
 		node.Spec.Taints = want
-		if _, err := c.write.Update(ctx, node); err != nil {
-			return 0, err
-		}
-		return time.Millisecond, nil
+		_, err = c.write.Update(ctx, node)
+		return err == nil, 0, err
 	}
 	if bad && !evicting(node) {
 		requeueAfter = min(requeueAfter, evictEvery) // the node may be next for eviction
 	}
-	if bad && ready.Status == corev1.ConditionUnknown {
-		// A node that sends heartbeats, even if it is not ready, reports the
-		// readiness of its pods itself.
-		if err := c.unready(ctx, s, node.Name); err != nil {
-			return 0, err
-		}
-	}
-	due, err := c.evict(ctx, s, node, set, now)
-	if due > 0 {
-		requeueAfter = min(requeueAfter, due)
-	}
-	return requeueAfter, err
+	return false, requeueAfter, nil
 }
 
 // silence returns the time since the node's last heartbeat. The status report of a lost node counts as a heartbeat, because a
@@ -295,19 +306,18 @@ func (c *controller) unready(ctx context.Context, s *store.Snapshot, node string
 		if err != nil {
 			return err
 		}
-		for i, cond := range shared.Status.Conditions {
-			if cond.Type != corev1.PodReady || cond.Status != corev1.ConditionTrue {
-				continue
-			}
-			pod := shared.DeepCopy()
-			pod.Status.Conditions[i].Status = corev1.ConditionFalse
-			pod.Status.Conditions[i].LastTransitionTime = metav1.Time{Time: time.Now().Truncate(time.Second)}
-			if _, err := c.write.UpdateStatus(ctx, pod); apierr.IgnoreNotFound(err) != nil {
-				failed = errors.Join(failed, err)
-				continue
-			}
-			c.events.Event(pod, corev1.EventTypeWarning, "NodeNotReady", "Node is not ready")
+		if !podstate.Ready(shared) {
+			continue
 		}
+		pod := shared.DeepCopy()
+		ready := podstate.Condition(pod, corev1.PodReady)
+		ready.Status = corev1.ConditionFalse
+		ready.LastTransitionTime = metav1.Time{Time: time.Now().Truncate(time.Second)}
+		if _, err := c.write.UpdateStatus(ctx, pod); apierr.IgnoreNotFound(err) != nil {
+			failed = errors.Join(failed, err)
+			continue
+		}
+		c.events.Event(pod, corev1.EventTypeWarning, "NodeNotReady", "Node is not ready")
 	}
 	return failed
 }
@@ -371,6 +381,7 @@ func current(t corev1.Toleration, set settings.Settings) corev1.Toleration {
 // deletePod sets the pod's DisruptionTarget condition and deletes the pod.
 func (c *controller) deletePod(ctx context.Context, shared *corev1.Pod) error {
 	pod := shared.DeepCopy()
+	pod.ResourceVersion = "" // or a node could prevent the deletion by rewriting the pod's status
 	podstate.SetDisrupted(pod, "DeletionByTaintManager", "Taint manager: deleting due to NoExecute taint", time.Now())
 	if _, err := c.write.UpdateStatus(ctx, pod); err != nil {
 		return apierr.IgnoreNotFound(err)
