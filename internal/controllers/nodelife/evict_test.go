@@ -363,3 +363,23 @@ func TestLyingNodePreventsNoEviction(t *testing.T) {
 		}
 	}
 }
+
+// TestFlappingNodeStarvesNoOther lets n1 become not ready whenever the zone's next turn begins.
+func TestFlappingNodeStarvesNoOther(t *testing.T) {
+	inOutageCluster(t, []string{"a", "a", "a"}, func(w *outageCluster) {
+		w.powerOff("n2")
+		time.Sleep(evictEvery / 2)
+		for range 10 {
+			n := w.node("n1")
+			n.ResourceVersion = ""
+			n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionFalse}}
+			w.do(w.admin.UpdateStatus(w.t.Context(), n))
+			time.Sleep(time.Second)
+			w.ready("n1")
+			time.Sleep(evictEvery - time.Second)
+		}
+		if n := w.node("n2"); !evicting(n) {
+			w.t.Errorf("the lost node has the taints %s, want a NoExecute taint", text(n.Spec.Taints))
+		}
+	})
+}

@@ -28,6 +28,8 @@ type zones struct {
 	// outage is the last time at which no node was up.
 	outage time.Time
 	turns  map[string]turn // by zone
+	// waiting holds, by name, since when a node has waited for its turn.
+	waiting map[string]time.Time
 }
 
 type health struct {
@@ -59,6 +61,7 @@ func (z *zones) update(s *store.Snapshot, name string, n *corev1.Node, now time.
 			return err
 		}
 		z.nodes = map[string]health{}
+		z.waiting = map[string]time.Time{}
 		z.turns = map[string]turn{}
 		for _, n := range all {
 			z.nodes[n.Name] = healthOf(n)
@@ -66,6 +69,9 @@ func (z *zones) update(s *store.Snapshot, name string, n *corev1.Node, now time.
 	}
 	if !z.anyUpLocked(now, grace) {
 		z.outage = now
+	}
+	if n == nil || healthOf(n).ready || evicting(n) {
+		delete(z.waiting, name)
 	}
 	delete(z.nodes, name)
 	if n != nil {
@@ -104,8 +110,14 @@ func (z *zones) mayEvict(n *corev1.Node, now time.Time, grace time.Duration) boo
 		return true
 	case now.Sub(z.outage) < grace:
 		return false
-	case now.Before(last.next):
-		return last.node == n.Name // its taint may not have been stored
+	case now.Before(last.next) && last.node == n.Name:
+		return true // its taint is not stored yet
+	}
+	if z.waiting[n.Name].IsZero() {
+		z.waiting[n.Name] = now
+	}
+	if now.Before(last.next) {
+		return false
 	}
 	total := 0
 	down := 0
@@ -118,10 +130,19 @@ func (z *zones) mayEvict(n *corev1.Node, now time.Time, grace time.Duration) boo
 		}
 	}
 	every := pause(total, down)
-	if every > 0 {
-		z.turns[zone] = turn{n.Name, now.Add(every)}
+	if every == 0 {
+		return false
 	}
-	return every > 0
+	// The node that has waited longest gets the turn, and loses its place even if it does not use the turn. So no node starves another.
+	first := n.Name
+	for name, since := range z.waiting {
+		if z.nodes[name].zone == zone && since.Before(z.waiting[first]) {
+			first = name
+		}
+	}
+	delete(z.waiting, first)
+	z.turns[zone] = turn{first, now.Add(every)}
+	return first == n.Name
 }
 
 // pause returns the time between the evictions of two nodes of a zone, or 0 if evictions

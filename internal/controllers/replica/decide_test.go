@@ -343,3 +343,11 @@ func TestEventOf(t *testing.T) {
 		}
 	}
 }
+
+func TestFailoverAwaitsNoDateOfAWrongClock(t *testing.T) {
+	s := play(0, silent("a"))
+	s.nodes["b"].Status.Conditions[0].LastTransitionTime.Time = s.now.AddDate(1, 0, 0)
+	if got, want := s.unreachable(s.v).TimeAdded.Time, s.now.Add(outageDelay); !got.Equal(want) {
+		t.Errorf("tolerations count from %v, want %v", got, want)
+	}
+}

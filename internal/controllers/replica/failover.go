@@ -222,7 +222,9 @@ func (c *cluster) unreachable(v *volume) corev1.Taint {
 	}
 	since := c.leading
 	for _, node := range v.Nodes() {
-		since = wallclock.Later(since, placement.ReadyCondition(c.nodes[node]).LastTransitionTime.Time)
+		if changed := placement.ReadyCondition(c.nodes[node]).LastTransitionTime.Time; !wallclock.Ahead(changed, c.now) {
+			since = wallclock.Later(since, changed)
+		}
 	}
 	taint.TimeAdded = &metav1.Time{Time: since.Add(outageDelay)}
 	return taint
