@@ -97,16 +97,18 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	}
 	node := shared.DeepCopy()
 	written, requeueAfter, failed := c.updateNode(ctx, node, now, grace)
+	if written {
+		requeueAfter = time.Millisecond // continue from the written state
+	}
 	settled := !written && failed == nil
 	if !settled {
-		requeueAfter = time.Millisecond // continue from the written state
 		// The taints for the node's conditions may be outdated. Foreign taints still evict, because a node can keep itself unsettled.
 		node.Spec.Taints = taints(node, now, false)
 	}
 	due, err := c.evict(ctx, s, node, set, now)
 	failed = errors.Join(failed, err)
 	if due > 0 {
-		requeueAfter = min(requeueAfter, due)
+		requeueAfter = min(cmp.Or(requeueAfter, due), due)
 	}
 	// A node that sends heartbeats, even if it is not ready, reports the readiness of its pods itself.
 	// This step comes last, because evict would overwrite its result with the snapshot's status.
