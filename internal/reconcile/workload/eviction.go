@@ -50,7 +50,6 @@ func ToleratedUntil(tolerations []corev1.Toleration, taints []corev1.Taint, now 
 func ForceDelete(ctx context.Context, w reconcile.Writer, p *corev1.Pod, why string) error {
 	if !podstate.Done(p) {
 		next := p.DeepCopy()
-		next.ResourceVersion = "" // or a node could prevent the deletion by rewriting the pod's status
 		next.Status.Phase = corev1.PodFailed
 		if why != "" {
 			podstate.SetDisrupted(next, "DeletionByPodGC", why, time.Now())
