@@ -113,3 +113,20 @@ func TestUnchangedUpPrintsTheURLsThatRemain(t *testing.T) {
 		t.Errorf("the output %q has the URL of a removed route", &w.output)
 	}
 }
+
+func TestOutcomeReusesOnlyARecentUnchangedState(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.up("services: {web: {image: app}}", UpOptions{})
+	for _, tt := range []struct {
+		unchanged  bool
+		age        time.Duration
+		containers int // the state that was read has none
+	}{{true, -time.Hour, 0}, {true, time.Minute, 1}, {false, -time.Hour, 1}} {
+		read := &state{readAt: time.Now().Add(-tt.age)}
+		p := &rollout{request: &request{Project: w.project(), state: read}, unchanged: tt.unchanged}
+		if rows, err := p.outcome(t.Context(), nil); err != nil || len(rows) != tt.containers {
+			t.Errorf("%+v: got %d containers and %v", tt, len(rows), err)
+		}
+	}
+}
