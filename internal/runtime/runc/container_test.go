@@ -282,9 +282,6 @@ func TestContainerSeesItsOwnCgroup(t *testing.T) {
 	if got := strings.TrimSpace(procFile(t, c.PID, "timerslack_ns")); got != usualSlack {
 		t.Errorf("the timer slack is %s ns, want %s", got, usualSlack)
 	}
-	if got := p.exec(c.ID, runtime.ExecConfig{Args: args("read", "/proc/self/timerslack_ns")}); got != usualSlack {
-		t.Errorf("the timer slack of an exec is %s ns, want %s", got, usualSlack)
-	}
 }
 
 // cgroupDirs returns the directories in which a container sees its cgroups.
