@@ -61,11 +61,15 @@ func (s Images) ListImages(context.Context, *internalv1.NodeListImagesRequest) (
 func nodeImages(list ...images.Image) []*wherryv1.NodeImage {
 	var out []*wherryv1.NodeImage
 	for _, img := range list {
-		out = append(out, &wherryv1.NodeImage{
-			Id: img.ID, Tags: img.RepoTags, Digests: img.RepoDigests, SizeBytes: img.Size, Imported: img.Imported,
-		})
+		out = append(out, nodeImage(img, ""))
 	}
 	return out
+}
+
+// nodeImage returns the API form of an image that was requested as ref.
+func nodeImage(img images.Image, ref string) *wherryv1.NodeImage {
+	tags, digests := img.ListedNames(ref)
+	return &wherryv1.NodeImage{Id: img.ID, Tags: tags, Digests: digests, SizeBytes: img.Size, Imported: img.Imported}
 }
 
 // findImage returns the image that ref, a name or the start of an ID, refers to, and the name or the whole ID. If there is
@@ -98,7 +102,8 @@ func (s Images) PullImage(ctx context.Context, r *internalv1.NodePullImageReques
 	if err == nil && had { // a pull does not read the files that it has
 		_, err = s.Store.Verify(ctx, img.ID, s.loginsFor(img))
 	}
-	return &internalv1.NodePullImageResponse{Images: nodeImages(img)}, s.failed(apierr.InField("reference", err))
+	pulled := []*wherryv1.NodeImage{nodeImage(img, ref)}
+	return &internalv1.NodePullImageResponse{Images: pulled}, s.failed(apierr.InField("reference", err))
 }
 
 // checkName returns an error unless an image can be pulled by the name ref.
@@ -160,11 +165,11 @@ func (s Images) VerifyImages(ctx context.Context, r *internalv1.NodeVerifyImages
 			continue
 		}
 		if r.GetValidateOnly() {
-			out.Images = append(out.Images, &wherryv1.VerifiedImage{Image: nodeImages(img)[0]})
+			out.Images = append(out.Images, &wherryv1.VerifiedImage{Image: nodeImage(img, "")})
 			continue
 		}
 		damaged, err := s.Store.Verify(ctx, img.ID, s.loginsFor(img))
-		v := &wherryv1.VerifiedImage{Image: nodeImages(img)[0], Damaged: damaged}
+		v := &wherryv1.VerifiedImage{Image: nodeImage(img, ""), Damaged: damaged}
 		switch {
 		case damaged && err != nil:
 			v.RepairError = err.Error()

@@ -39,7 +39,7 @@ func (s Images) InspectImage(r *internalv1.NodeInspectImageRequest, stream inter
 	if err != nil || r.GetValidateOnly() {
 		return s.failed(err)
 	}
-	return stream.Send(&internalv1.NodeInspectImageResponse{Image: imageDetails(d)})
+	return stream.Send(&internalv1.NodeInspectImageResponse{Image: imageDetails(d, r.GetReference())})
 }
 
 // obtainWithProgress calls obtain, and reports its progress. It sends nothing once it has returned.
@@ -90,10 +90,10 @@ func (s Images) obtain(ctx context.Context, r *internalv1.NodeInspectImageReques
 }
 
 // imageDetails returns the details of an image in their API form.
-func imageDetails(d images.Details) *wherryv1.ImageDetails {
+func imageDetails(d images.Details, ref string) *wherryv1.ImageDetails {
 	c := d.Config
 	out := &wherryv1.ImageDetails{
-		Image:        nodeImages(d.Image)[0],
+		Image:        nodeImage(d.Image, ref),
 		Os:           d.OS,
 		Architecture: d.Architecture,
 		Variant:      d.Variant,

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -27,6 +28,7 @@ type inspection struct {
 	t        *testing.T
 	progress func()
 	user     string
+	image    *wherryv1.NodeImage
 }
 
 func (i *inspection) Context() context.Context { return i.t.Context() }
@@ -36,6 +38,7 @@ func (i *inspection) Send(r *internalv1.NodeInspectImageResponse) error {
 		i.progress()
 	}
 	i.user = r.GetImage().GetUser()
+	i.image = r.GetImage().GetImage()
 	return nil
 }
 
@@ -95,4 +98,40 @@ func TestInspectionPullsLikeAPod(t *testing.T) {
 	check("a present image without its login", missing, nil, "", apierr.ErrUnauthorized)
 	check("a present image without a pull", never, nil, "first", nil)
 	check("a new pull", always, login, "second", nil)
+}
+
+func TestNamesInResponsesAreLimited(t *testing.T) {
+	testkit.NeedsRoot(t) // for the owners of a layer's files
+	registry := testimage.NewRegistry()
+	server := httptest.NewServer(registry)
+	defer server.Close()
+	host := strings.TrimPrefix(server.URL, "http://")
+	store, err := images.Open(images.Config{Dir: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer store.Close()
+	img, err := testimage.Build(testimage.Spec{Layers: []testimage.Layer{{{Name: "file"}}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range 34 {
+		name := fmt.Sprintf("app%02d:1", i)
+		if err := registry.Push(name, img); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := store.Pull(t.Context(), host+"/"+name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	last := host + "/app33"
+	stream := &inspection{t: t}
+	if err := (Images{Store: store}).InspectImage(&internalv1.NodeInspectImageRequest{Reference: last + ":1"}, stream); err != nil {
+		t.Fatal(err)
+	}
+	for _, names := range [][]string{stream.image.GetTags(), stream.image.GetDigests()} {
+		if len(names) != 32 || !slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, last) }) {
+			t.Errorf("got the names %q, want 32 that include %s", names, last)
+		}
+	}
 }

@@ -13,6 +13,7 @@ import (
 	"errors"
 	"runtime"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -122,17 +123,42 @@ func (i Image) HasHad(ref string) bool {
 	return err == nil && slices.Contains(slices.Concat(i.RepoTags, i.FormerTags), name.tagged())
 }
 
-// Pods can pull one image under any number of names, but the size of a Node is limited.
+// Pods can pull one image under any number of names, but the size of a Node and of a response is limited.
 const (
-	maxStatusNames      = 5 // as in the kubelet
-	maxStatusNameLength = 512
+	maxStatusNames = 5 // as in the kubelet
+	maxListedNames = 32
 )
+
+// ListedNames returns at most maxListedNames tags and as many digests. It prefers ref, which may be empty, and then the other
+// names in the repository of ref.
+func (i Image) ListedNames(ref string) (tags, digests []string) {
+	wanted, _ := ParseReference(ref) // the zero Reference matches no name
+	return limitNames(i.RepoTags, wanted), limitNames(i.RepoDigests, wanted)
+}
+
+func limitNames(names []string, wanted Reference) []string {
+	// Imports and the index on disk have not passed ParseReference.
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return len(name) > maxNameLength })
+	if len(names) <= maxListedNames {
+		return names
+	}
+	var exact, related, others []string
+	for _, name := range names {
+		switch {
+		case name == wanted.exact():
+			exact = append(exact, name)
+		case strings.HasPrefix(name, wanted.Name()+"@"), strings.HasPrefix(name, wanted.Name()+":"):
+			related = append(related, name)
+		default:
+			others = append(others, name)
+		}
+	}
+	return slices.Concat(exact, related, others)[:maxListedNames]
+}
 
 // Names returns the names that a Node's status lists, digests first. If there are too many, it prefers one digest and then tags.
 func (i Image) Names() []string {
-	tooLong := func(name string) bool { return len(name) > maxStatusNameLength }
-	digests := slices.DeleteFunc(slices.Clone(i.RepoDigests), tooLong)
-	tags := slices.DeleteFunc(slices.Clone(i.RepoTags), tooLong)
+	tags, digests := i.ListedNames("")
 	roomForDigests := max(maxStatusNames-len(tags), 1)
 	digests = digests[:min(len(digests), roomForDigests)]
 	tags = tags[:min(len(tags), maxStatusNames-len(digests))]

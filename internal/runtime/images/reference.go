@@ -15,6 +15,12 @@ type Reference struct {
 	Digest     string // sha256:…; takes precedence over Tag
 }
 
+const (
+	// maxNameLength limits complete names, which all users of an image see. The grammar does not limit the registry.
+	maxNameLength = 512
+	digestLength  = len("@sha256:") + 64
+)
+
 // ParseReference completes the name s as Docker does. Its error wraps ErrInvalidName and describes
 // the problem.
 func ParseReference(s string) (Reference, error) {
@@ -34,6 +40,10 @@ func ParseReference(s string) (Reference, error) {
 	}
 	if r.Tag == "" && r.Digest == "" {
 		r.Tag = "latest"
+	}
+	if max(len(r.String()), len(r.Name())+digestLength) > maxNameLength { // a pull also records the name with its digest
+		return Reference{}, fmt.Errorf("%w %.*q: with its tag or digest it has more than %d bytes",
+			ErrInvalidName, maxNameLength, s, maxNameLength)
 	}
 	return r, nil
 }

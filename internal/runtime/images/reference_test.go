@@ -43,3 +43,11 @@ func TestInvalidNameIsNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestLongNamesAreRefused(t *testing.T) {
+	for _, zeros := range []int{450, 5000} { // with 450, only the name with the digest is too long
+		if _, err := ParseReference("registry.test:" + strings.Repeat("0", zeros) + "443/app"); !errors.Is(err, ErrInvalidName) {
+			t.Errorf("a port with %d zeros: got %v, want %v", zeros, err, ErrInvalidName)
+		}
+	}
+}
