@@ -101,9 +101,12 @@ func (f *Files) write(dir string, group *int64) error {
 		if err := clearOld(dir, current); err != nil { // the new set may need the room
 			return err
 		}
+		if err := f.checkRoom(dir); err != nil {
+			return err
+		}
 		current, err = f.replace(dir, group)
 		if f.Memory && errors.Is(err, syscall.ENOSPC) {
-			return fmt.Errorf("the pod still uses too many former versions of these files: restart it: %w", err)
+			return fmt.Errorf("%w: %w", errFormerSets, err)
 		} else if err != nil {
 			return err
 		}
@@ -124,6 +127,66 @@ const (
 	sparePages  = 16
 	spareInodes = 512
 )
+
+// spareDisk is the bytes that a pod may keep on disk beyond maxSets, so that small volumes can have many old sets.
+const spareDisk = 64 << 20
+
+var errFormerSets = errors.New("the pod still uses too many former versions of these files: restart it")
+
+// checkRoom returns an error if the sets that subPaths keep on disk leave no room for another set.
+func (f *Files) checkRoom(dir string) error {
+	if f.Memory { // the tmpfs has a size
+		return nil
+	}
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	total := int64(f.size)
+	largest := total
+	for _, e := range entries {
+		if !e.IsDir() || !strings.HasPrefix(e.Name(), "..") {
+			continue
+		}
+		size, err := sizeOfSet(filepath.Join(dir, e.Name()))
+		if err != nil {
+			return err
+		}
+		total += size
+		largest = max(largest, size)
+	}
+	excess := total - maxSets*largest
+	if excess <= 0 {
+		return nil
+	}
+	// The pod's volumes get equal shares, so that their number does not multiply spareDisk.
+	siblings, err := os.ReadDir(filepath.Dir(dir))
+	if err != nil {
+		return err
+	}
+	if excess*int64(len(siblings)) > spareDisk {
+		return errFormerSets
+	}
+	return nil
+}
+
+// sizeOfSet returns the bytes of the files in dir, with entrySize for each file and directory.
+func sizeOfSet(dir string) (int64, error) {
+	var size int64
+	err := filepath.WalkDir(dir, func(_ string, d os.DirEntry, err error) error {
+		size += entrySize
+		if err != nil || d.IsDir() {
+			return err
+		}
+		info, err := d.Info()
+		if err != nil {
+			return err
+		}
+		size += info.Size()
+		return nil
+	})
+	return size, err
+}
 
 // prepare creates the volume's directory, with room for the files. A tmpfs never shrinks, because larger old sets may be in use.
 func (f *Files) prepare(dir string) error {

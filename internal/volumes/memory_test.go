@@ -118,3 +118,34 @@ func TestSecretGrowsAndShrinksBesideSubPaths(t *testing.T) {
 		}
 	}
 }
+
+func TestSubPathsKeepLimitedBytesOnDisk(t *testing.T) {
+	testkit.NeedsRoot(t)
+	s := open(t)
+	t.Cleanup(func() { noError(t, s.Remove(t.Context(), "pod-1")) })
+	version := 0
+	updateAndPin := func(size int) error {
+		version++
+		files := &Files{}
+		files.Add("sub/file", fmt.Append(make([]byte, size), version), 0o644)
+		paths, err := s.Apply(t.Context(), Config{User: User{PodID: "pod-1"}, Volumes: []Volume{{Name: "v", Files: files}}})
+		if err != nil {
+			return err
+		}
+		_, err = s.SubPath(t.Context(), "pod-1", fmt.Sprint("c-", version), paths["v"], "sub")
+		noError(t, err)
+		return nil
+	}
+	for range 30 {
+		noError(t, updateAndPin(10<<10))
+	}
+	for range 4 {
+		noError(t, updateAndPin(4<<20))
+	}
+	for range 17 {
+		if err := updateAndPin(4 << 20); err != nil {
+			return
+		}
+	}
+	t.Error("the volume keeps 21 sets of 4 MiB, want an error")
+}
