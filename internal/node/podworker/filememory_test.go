@@ -118,7 +118,7 @@ func TestLimitOfFilesHoldsAcrossUpdates(t *testing.T) {
 	}
 	cl.secrets["demo/first"] = large
 	cfg, err := w.volumes.translator(w.record).config(t.Context(), volumeNames(&pod.Spec.Containers[0]))
-	if !errors.Is(err, errTooLarge) || len(cfg.Volumes) != 0 {
-		t.Errorf("%d volumes would be written, with the error %v; want none, and %v", len(cfg.Volumes), err, errTooLarge)
+	if !errors.Is(err, errTooLarge) || len(cfg.Volumes) != 1 || cfg.Volumes[0].Name != "last" {
+		t.Errorf("%d volumes would be written, with the error %v; want only the last, and %v", len(cfg.Volumes), err, errTooLarge)
 	}
 }

@@ -21,6 +21,7 @@ type projector struct {
 	token        TokenSource  // may be nil
 	certificates Certificates // may be nil
 	event        func(kind, reason, message string)
+	reserved     int // the bytes of maxFiles that the volume may not use
 }
 
 func mode(item, all *int32) uint32 {
@@ -31,12 +32,15 @@ func mode(item, all *int32) uint32 {
 }
 
 // keyed adds the selected keys of data as files.
-func keyed(
+func (j projector) keyed(
 	f *volumes.Files, data map[string][]byte, items []corev1.KeyToPath, all *int32, optional *bool, what string,
 ) error {
 	if len(items) == 0 {
 		for k, v := range data {
 			f.Add(k, v, mode(nil, all))
+			if err := checkSize(j.reserved + f.Size()); err != nil {
+				return err
+			}
 		}
 		return nil
 	}
@@ -49,7 +53,7 @@ func keyed(
 			return fmt.Errorf("references non-existent %s key: %s", what, it.Key)
 		}
 		f.Add(it.Path, v, mode(it.Mode, all))
-		if err := checkSize(f.Size()); err != nil {
+		if err := checkSize(j.reserved + f.Size()); err != nil {
 			return err
 		}
 	}
@@ -70,7 +74,7 @@ func (j projector) configMapFiles(
 	for k, v := range cm.BinaryData {
 		data[k] = v
 	}
-	return keyed(f, data, items, all, optional, "config")
+	return j.keyed(f, data, items, all, optional, "config")
 }
 
 func (j projector) secretFiles(
@@ -80,7 +84,7 @@ func (j projector) secretFiles(
 	if !ok {
 		return unless(optional, messages.MissingConfig(messages.Secret, name))
 	}
-	return keyed(f, s.Data, items, all, optional, "secret")
+	return j.keyed(f, s.Data, items, all, optional, "secret")
 }
 
 func (j projector) downwardFiles(f *volumes.Files, items []corev1.DownwardAPIVolumeFile, all *int32) error {
@@ -98,7 +102,7 @@ func (j projector) downwardFiles(f *volumes.Files, items []corev1.DownwardAPIVol
 			return err
 		}
 		f.Add(it.Path, []byte(value), mode(it.Mode, all))
-		if err := checkSize(f.Size()); err != nil {
+		if err := checkSize(j.reserved + f.Size()); err != nil {
 			return err
 		}
 	}
@@ -129,7 +133,7 @@ func (j projector) projected(
 			err = errors.New("this node does not know a source of the projected volume; upgrade noded")
 		}
 		if err == nil {
-			err = checkSize(f.Size())
+			err = checkSize(j.reserved + f.Size())
 		}
 		if err != nil {
 			return nil, err

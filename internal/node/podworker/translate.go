@@ -29,6 +29,10 @@ type volumeTranslator struct {
 	peakSizes map[string]int // see podVolumes.peakSizes
 }
 
+// smallGrowth is the bytes by which a volume may grow after another volume has exceeded maxFiles. It is enough for a token's
+// volume, and keeps each further oversized volume from costing as much work as the first.
+const smallGrowth = 16 << 10
+
 // config translates the volumes that are used. With an error, it still returns the volumes that it could
 // translate.
 func (t volumeTranslator) config(ctx context.Context, used map[string]bool) (volumes.Config, error) {
@@ -49,11 +53,17 @@ func (t volumeTranslator) config(ctx context.Context, used map[string]bool) (vol
 		files += size
 	}
 	var failed error
+	exceeded := false
 	for i := range t.pod.Spec.Volumes {
 		spec := &t.pod.Spec.Volumes[i]
 		if !used[spec.Name] || spec.Image != nil { // the runtime mounts images
 			continue
 		}
+		room := maxFiles - files
+		if exceeded {
+			room = min(room, smallGrowth)
+		}
+		t.projector.reserved = maxFiles - t.peakSizes[spec.Name] - room
 		v, err := t.volume(ctx, spec)
 		if missing := fstab.Check(pathOnNode(v)); missing != nil {
 			failed = errors.Join(missing, failed) // `wherry status` reads the beginning
@@ -61,7 +71,12 @@ func (t volumeTranslator) config(ctx context.Context, used map[string]bool) (vol
 		}
 		if err == nil && v.Files != nil {
 			files += max(v.Files.Size()-t.peakSizes[spec.Name], 0)
-			err = checkSize(files)
+		}
+		if errors.Is(err, errTooLarge) {
+			if exceeded { // already reported
+				continue
+			}
+			exceeded = true
 		}
 		switch {
 		case err == nil:
@@ -73,9 +88,6 @@ func (t volumeTranslator) config(ctx context.Context, used map[string]bool) (vol
 			//nolint:staticcheck // the event's text
 			failed = errors.Join(failed,
 				fmt.Errorf("MountVolume.SetUp failed for volume %q : %w", spec.Name, err))
-		}
-		if errors.Is(err, errTooLarge) { // each further volume could cost as much work
-			break
 		}
 	}
 	return cfg, failed
