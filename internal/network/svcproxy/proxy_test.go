@@ -313,6 +313,11 @@ func TestStale(t *testing.T) {
 	if !s.forgets(affinity("10.244.2.1:53")) || s.forgets(affinity("10.244.1.1:53")) {
 		t.Error("wrong clients forgotten")
 	}
+	plain := svc("10.244.1.1:53")
+	plain.Affinity = 0
+	if s := step(plain); !s.forgets(affinity("10.244.1.1:53")) || s.drops(conn("10.96.1.1:53", "10.244.1.1:53")) {
+		t.Errorf("session affinity was disabled: got %+v, want only the affinities dropped", s)
+	}
 	p.tables[0].state.Services = ServicesOf(svc("10.244.1.1:53"))
 	misdirected := p.tables[0].state.misdirected()
 	for to, want := range map[string]bool{"10.96.1.1:53": true, "10.96.7.7:53": true, "10.96.0.10:53": false, "8.8.8.8:53": false,

@@ -46,6 +46,11 @@ func (s *stale) compare(old, now []target) {
 		next := present[t.frontend]
 		s.removed(t, t.endpoints, next.endpoints)
 		s.removed(t, t.fromInside, next.reachable())
+		if t.sticky > 0 && next.sticky == 0 { // later removals are not recorded, and the affinity may be enabled again
+			for _, ep := range slices.Concat(t.endpoints, t.fromInside) {
+				s.sticky[route{t.frontend, ep}] = true
+			}
+		}
 	}
 	for _, t := range now {
 		if t.proto == UDP && len(t.reachable()) > 0 && !served[t.frontend] {
