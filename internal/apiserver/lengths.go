@@ -30,6 +30,10 @@ const (
 // maxSelectorEntries limits the labels, expressions and values in all label selectors of an object.
 const maxSelectorEntries = 1000
 
+// maxPlacementEntries limits all lists and maps in a pod's affinity and spread constraints, which the scheduler evaluates for
+// each node and each group of pods.
+const maxPlacementEntries = 1000
+
 func entryLimit(path string) int {
 	switch path[strings.LastIndex(path, ".")+1:] {
 	case "containers", "initContainers", "ephemeralContainers", "volumes", "volumeMounts", "volumeClaimTemplates", "tolerations", "labels":
@@ -66,7 +70,20 @@ func checkLengths(r *admission.Request) error {
 			errs = append(errs, field.Forbidden(field.NewPath(path), fmt.Sprintf(format, lengths[path], entryLimit(path))))
 		}
 	}
+	if n := placementEntries(lengths); n > max(maxPlacementEntries, placementEntries(before)) {
+		const format = "affinity and topologySpreadConstraints have %d entries in all, and the limit is %d; select by a common label"
+		errs = append(errs, field.Forbidden(field.NewPath("spec"), fmt.Sprintf(format, n, maxPlacementEntries)))
+	}
 	return invalid(r, errs)
+}
+
+func placementEntries(lengths map[string]int) (total int) {
+	for path, n := range lengths {
+		if strings.Contains(path, "spec.affinity.") || strings.Contains(path, "spec.topologySpreadConstraints") {
+			total += n
+		}
+	}
+	return total
 }
 
 func checkSelectorLengths(r *admission.Request) error {

@@ -33,6 +33,11 @@ func TestLongListsAreRefused(t *testing.T) {
 	}
 	const policies = "networkpolicies.networking.k8s.io"
 	const container = "{name: c%d, image: a}"
+	placed := func(constraints int) string {
+		return "containers: " + list(1, container) +
+			", affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [" + selector(499) + "]}}}" +
+			", topologySpreadConstraints: " + list(constraints, "{topologyKey: k%d, maxSkew: 1, whenUnsatisfiable: DoNotSchedule}")
+	}
 	for i, tt := range []struct{ name, resource, spec, want string }{
 		{"at the limit", "pods", "containers: " + list(500, container), ""},
 		{"containers", "pods", "containers: " + list(501, container), "spec.containers: Forbidden: has 501 entries"},
@@ -46,6 +51,9 @@ func TestLongListsAreRefused(t *testing.T) {
 			"spec.template.spec.tolerations: Forbidden"},
 		{"mounts", "pods", "containers: [{name: a, image: a, volumeMounts: " + list(501, "{name: v, mountPath: /%d}") + "}]",
 			"spec.containers[*].volumeMounts: Forbidden"},
+		{"placement at the limit", "pods", placed(500), ""},
+		{"placement", "pods", placed(501), "topologySpreadConstraints have 1001 entries"},
+		{"placement in a template", "jobs.batch", "template: {spec: {" + placed(501) + "}}", "topologySpreadConstraints have 1001 entries"},
 		{"a Service", "services", "ports: " + list(5001, "{name: p%[1]d, port: %[1]d}"), "spec.ports: Forbidden"},
 		{"a selector at the limit", policies, "podSelector: " + selector(1000), ""},
 		{"the sum of selectors", policies, "podSelector: " + selector(500) + ", egress: [{to: [{podSelector: " + selector(501) + "}]}]",

@@ -76,14 +76,15 @@ func selectorOf(s *metav1.LabelSelector) labels.Selector {
 
 // withKeys restricts a selector by the pod's own values of some labels.
 func withKeys(s labels.Selector, own map[string]string, keys []string, op selection.Operator) labels.Selector {
+	var added []labels.Requirement
 	for _, k := range keys {
 		if v, ok := own[k]; ok {
 			if r, err := labels.NewRequirement(k, op, []string{v}); err == nil {
-				s = s.Add(*r)
+				added = append(added, *r)
 			}
 		}
 	}
-	return s
+	return s.Add(added...) // each call copies and sorts the selector
 }
 
 // matches reports whether a term applies to the pods of a group.

@@ -100,21 +100,18 @@ func (t *tally) fill(v *View, w *podInfo) {
 	if t.pods.Matches(labels.Set(w.labels)) {
 		t.self = 1
 	}
-	for _, at := range v.order {
-		if value, ok := at.node.Labels[t.key]; ok && t.counts(w, at.node) && hasAll(w.spread, t.hard, at.node) {
-			t.count[value] += 0
-		}
-	}
+	matching := map[*nodeState]int64{}
 	for _, g := range v.groups {
 		if !t.includes(w, g) {
 			continue
 		}
 		for at, n := range g.on {
-			if at.node != nil && t.counts(w, at.node) && hasAll(w.spread, t.hard, at.node) {
-				if value, ok := at.node.Labels[t.key]; ok {
-					t.count[value] += n
-				}
-			}
+			matching[at] += n
+		}
+	}
+	for _, at := range v.order {
+		if value, ok := at.node.Labels[t.key]; ok && t.counts(w, at.node) && hasAll(w.spread, t.hard, at.node) {
+			t.count[value] += matching[at]
 		}
 	}
 	for _, n := range t.count {
