@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -186,6 +187,30 @@ func (d *Direct) Evict(ctx context.Context, pod *corev1.Pod) error {
 	}
 	_, err = d.s.Create(ctx, d.user, t, eviction, api.WriteOptions{})
 	return err
+}
+
+// Disrupt sets a pod's DisruptionTarget condition and deletes the pod, regardless of PodDisruptionBudgets. The condition is added
+// to the stored status, so pod may be stale. It fails with a conflict if another pod has the name.
+func (d *Direct) Disrupt(ctx context.Context, pod *corev1.Pod, reason, message string) error {
+	t, err := d.target(pod, "status")
+	if err != nil {
+		return err
+	}
+	k, err := d.s.authorizedKind(d.user, t, "update")
+	if err != nil {
+		return err
+	}
+	_, err = d.s.writer.modify(ctx, d.user, k, write{target: t, change: func(old api.Object) (api.Object, []string, error) {
+		next := old.DeepCopyObject().(*corev1.Pod)
+		next.UID = pod.UID // a precondition
+		podstate.SetDisrupted(next, reason, message, d.s.now())
+		return next, nil, nil
+	}})
+	// The pod's node writes the rest of the status, which therefore must not prevent the deletion.
+	if err != nil && !errors.Is(err, apierr.ErrInvalid) {
+		return err
+	}
+	return d.Delete(ctx, k.Key(pod.Namespace, pod.Name), *metav1.NewPreconditionDeleteOptions(string(pod.UID)))
 }
 
 // Rescale sets the number of replicas of an object through its scale subresource. It fails with a

@@ -2,15 +2,12 @@ package scheduler
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -56,50 +53,24 @@ func (l *loop) retry(uid string) {
 	}
 }
 
-// maxConflicts is how often an eviction is tried while the pod keeps changing.
-const maxConflicts = 5
-
 // evict deletes a pod gracefully, and marks it as preempted.
 func (s *Scheduler) evict(ctx context.Context, victim *placed, by *corev1.Pod, node string) error {
 	key := api.Key{Resource: "pods", Namespace: victim.namespace, Name: victim.name}
-	var conflict error
-	for attempt := range maxConflicts {
-		snap, err := s.src.Snapshot(ctx, store.At{Level: store.Any})
-		if err != nil {
-			return err
-		}
-		pod, err := store.Get[*corev1.Pod](snap, key)
-		if err != nil {
-			return apierr.IgnoreNotFound(err)
-		}
-		if string(pod.UID) != victim.uid || pod.DeletionTimestamp != nil {
-			return nil // the victim is gone or leaving, and a new pod with its name was not chosen
-		}
-		marked := pod.DeepCopy()
-		if attempt == maxConflicts-1 {
-			marked.ResourceVersion = "" // or a node could prevent the deletion by rewriting the pod's status
-		}
-		if err = s.preempted(ctx, marked); err == nil {
-			err = s.writer.Delete(ctx, key, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(victim.uid)})
-		}
-		if errors.Is(err, apierr.ErrConflict) || errors.Is(err, apierr.ErrNotFound) {
-			conflict = err // the pod changed in the meantime
-			continue
-		}
-		if err == nil {
-			s.events.Event(pod, corev1.EventTypeNormal, "Preempted", fmt.Sprintf("Preempted by pod %s on node %s", by.UID, node))
-		}
+	snap, err := s.src.Snapshot(ctx, store.At{Level: store.Any})
+	if err != nil {
 		return err
 	}
-	return conflict
-}
-
-// preempted sets the pod's DisruptionTarget condition.
-func (s *Scheduler) preempted(ctx context.Context, pod *corev1.Pod) error {
-	if !podstate.SetDisrupted(pod, corev1.PodReasonPreemptionByScheduler, Name+": preempting to accommodate a higher priority pod",
-		time.Now()) {
-		return nil
+	pod, err := store.Get[*corev1.Pod](snap, key)
+	if err != nil {
+		return apierr.IgnoreNotFound(err)
 	}
-	_, err := s.writer.UpdateStatus(ctx, pod)
-	return err
+	if string(pod.UID) != victim.uid || pod.DeletionTimestamp != nil {
+		return nil // the victim is gone or leaving, and a new pod with its name was not chosen
+	}
+	err = s.writer.Disrupt(ctx, pod, corev1.PodReasonPreemptionByScheduler, Name+": preempting to accommodate a higher priority pod")
+	if err != nil {
+		return apierr.IgnoreNotFound(err)
+	}
+	s.events.Event(pod, corev1.EventTypeNormal, "Preempted", fmt.Sprintf("Preempted by pod %s on node %s", by.UID, node))
+	return nil
 }

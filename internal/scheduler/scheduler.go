@@ -10,7 +10,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
@@ -36,13 +35,16 @@ var Identity = reconcile.Identity{Name: "scheduler", User: api.User{Name: "syste
 // binds limits the writes in progress. Concurrent writes share a log entry.
 const binds = 128
 
+// maxConflicts is how often a write is tried while its object keeps changing.
+const maxConflicts = 5
+
 // APIWriter is the interface through which the scheduler writes; apiserver.Direct implements it.
 type APIWriter interface {
 	Bind(ctx context.Context, pod *corev1.Pod, node string) error
 	Create(ctx context.Context, obj api.Object) (api.Object, error)
 	Update(ctx context.Context, obj api.Object) (api.Object, error)
 	UpdateStatus(ctx context.Context, obj api.Object) (api.Object, error)
-	Delete(ctx context.Context, key api.Key, o metav1.DeleteOptions) error
+	Disrupt(ctx context.Context, pod *corev1.Pod, reason, message string) error
 }
 
 // Scheduler binds pods to nodes.

@@ -13,9 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
-	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
@@ -28,13 +26,19 @@ var Identity = reconcile.NewIdentity("device-taint-eviction").
 	Allow("update", "resource.k8s.io", "devicetaintrules/status").
 	Events("device-taint-eviction-controller")
 
+// Writer is the interface through which the controller writes; apiserver.Direct implements it.
+type Writer interface {
+	reconcile.Writer
+	Disrupt(ctx context.Context, pod *corev1.Pod, reason, message string) error
+}
+
 type controller struct {
-	write  reconcile.Writer
+	write  Writer
 	events reconcile.Recorder
 }
 
 // New returns the controller. It has one key for the whole cluster.
-func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
+func New(w Writer, events reconcile.Recorder) reconcile.Controller {
 	cluster := func(store.Event, *store.Snapshot) []reconcile.Key { return []reconcile.Key{{}} }
 	return reconcile.Controller{
 		Name: Identity.Name, Reconcile: controller{w, events}.reconcile,
@@ -64,7 +68,7 @@ func (c controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconcil
 		case v.dryRun, v.pod.DeletionTimestamp != nil, evicted[v.pod]:
 		case wait <= 0:
 			evicted[v.pod] = true
-			failed = errors.Join(failed, c.evict(ctx, v.pod, now))
+			failed = errors.Join(failed, c.evict(ctx, v.pod))
 		case next == 0 || wait < next:
 			next = wait
 		}
@@ -75,17 +79,13 @@ func (c controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconcil
 	return next, failed
 }
 
-func (c controller) evict(ctx context.Context, pod *corev1.Pod, now time.Time) error {
-	marked := pod.DeepCopy()
-	marked.ResourceVersion = "" // or a node could prevent the deletion by rewriting the pod's status
-	if podstate.SetDisrupted(marked, "DeletionByDeviceTaintManager", "Device Taint manager: deleting due to NoExecute taint", now) {
-		if _, err := c.write.UpdateStatus(ctx, marked); err != nil {
-			return apierr.IgnoreNotFound(err)
-		}
+func (c controller) evict(ctx context.Context, pod *corev1.Pod) error {
+	err := c.write.Disrupt(ctx, pod, "DeletionByDeviceTaintManager", "Device Taint manager: deleting due to NoExecute taint")
+	if err != nil {
+		return apierr.IgnoreNotFound(err)
 	}
 	c.events.Event(pod, corev1.EventTypeNormal, "DeviceTaintManagerEviction", "Marking for deletion")
-	key := api.Key{Resource: "pods", Namespace: pod.Namespace, Name: pod.Name}
-	return apierr.IgnoreNotFound(c.write.Delete(ctx, key, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(pod.UID))}))
+	return nil
 }
 
 // report sets a rule's condition EvictionInProgress. A pod counts until it has ended.

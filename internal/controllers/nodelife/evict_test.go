@@ -361,6 +361,9 @@ func TestLyingNodePreventsNoEviction(t *testing.T) {
 		if p := stored(); p.DeletionTimestamp == nil || podstate.Condition(p, corev1.DisruptionTarget) == nil {
 			t.Errorf("Ready=%s: the pod is not evicted; conditions %v, error %v", status, p.Status.Conditions, err)
 		}
+		if got := stored().Status.Message; got != "second" {
+			t.Errorf("Ready=%s: the pod's message is %q, want the node's second report", status, got)
+		}
 	}
 }
 

@@ -40,8 +40,14 @@ var Identity = reconcile.NewIdentity("node").
 // taintUnwritable keeps new pods off a node that cannot write to its disk.
 const taintUnwritable = "wherry.dev/disk-unwritable"
 
+// Writer is the interface through which the controller writes; apiserver.Direct implements it.
+type Writer interface {
+	reconcile.Writer
+	Disrupt(ctx context.Context, pod *corev1.Pod, reason, message string) error
+}
+
 type controller struct {
-	write  reconcile.Writer
+	write  Writer
 	events reconcile.Recorder
 	seen   func(node string) time.Time
 	lag    Lag
@@ -52,7 +58,7 @@ type controller struct {
 
 // New returns the controller. lastSeen returns when this leader last received a
 // heartbeat from a node or, before the first heartbeat, when it became leader.
-func New(w reconcile.Writer, events reconcile.Recorder, lastSeen func(node string) time.Time, lag Lag) reconcile.Controller {
+func New(w Writer, events reconcile.Recorder, lastSeen func(node string) time.Time, lag Lag) reconcile.Controller {
 	c := &controller{write: w, events: events, seen: lastSeen, lag: lag, zones: zones{seen: lastSeen}}
 	return reconcile.Controller{
 		Name: Identity.Name, Workers: 4, Reconcile: c.reconcile,
@@ -111,7 +117,6 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		requeueAfter = min(cmp.Or(requeueAfter, due), due)
 	}
 	// A node that sends heartbeats, even if it is not ready, reports the readiness of its pods itself.
-	// This step comes last, because evict would overwrite its result with the snapshot's status.
 	if ready := condition(node, corev1.NodeReady); settled && ready != nil && ready.Status == corev1.ConditionUnknown {
 		failed = errors.Join(failed, c.unready(ctx, s, node.Name))
 	}
@@ -381,15 +386,11 @@ func current(t corev1.Toleration, set settings.Settings) corev1.Toleration {
 }
 
 // deletePod sets the pod's DisruptionTarget condition and deletes the pod.
-func (c *controller) deletePod(ctx context.Context, shared *corev1.Pod) error {
-	pod := shared.DeepCopy()
-	pod.ResourceVersion = "" // or a node could prevent the deletion by rewriting the pod's status
-	podstate.SetDisrupted(pod, "DeletionByTaintManager", "Taint manager: deleting due to NoExecute taint", time.Now())
-	if _, err := c.write.UpdateStatus(ctx, pod); err != nil {
+func (c *controller) deletePod(ctx context.Context, pod *corev1.Pod) error {
+	if err := c.write.Disrupt(ctx, pod, "DeletionByTaintManager", "Taint manager: deleting due to NoExecute taint"); err != nil {
 		return apierr.IgnoreNotFound(err)
 	}
 	c.events.Event(pod, corev1.EventTypeNormal, "TaintManagerEviction", fmt.Sprintf("Marking for deletion Pod %s/%s",
 		pod.Namespace, pod.Name))
-	return apierr.IgnoreNotFound(c.write.Delete(ctx, api.Key{Resource: "pods", Namespace: pod.Namespace, Name: pod.Name},
-		metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(pod.UID))}))
+	return nil
 }
