@@ -354,6 +354,31 @@ func TestReadyStaysTheLastCondition(t *testing.T) {
 	}
 }
 
+func TestNodeCannotRepeatACondition(t *testing.T) {
+	c := local(t)
+	asNode := c.api.As(node("n1"))
+	_, err := asNode.RegisterNode(t.Context(), wanted("n1", nil))
+	wants(t, err, nil, "")
+	n := c.snapshot().Lookup(api.Key{Resource: "nodes", Name: "n1"}).(*corev1.Node).DeepCopy()
+	n.ResourceVersion = ""
+	n.Status.Conditions = slices.Repeat([]corev1.NodeCondition{{Type: corev1.NodeReady, Status: "True"}}, 2)
+	obj, err := asNode.UpdateStatus(t.Context(), n)
+	wants(t, err, nil, "")
+	if got := obj.(*corev1.Node).Status.Conditions; len(got) != 1 {
+		t.Errorf("the node's conditions are %+v, want Ready once", got)
+	}
+
+	c.boundPod(aPod, "n1")
+	p := c.snapshot().Lookup(api.Key{Resource: "pods", Namespace: "demo", Name: "p"}).(*corev1.Pod).DeepCopy()
+	p.ResourceVersion = ""
+	p.Status.Conditions = slices.Repeat([]corev1.PodCondition{{Type: corev1.PodReady, Status: "True"}}, 2)
+	obj, err = asNode.UpdateStatus(t.Context(), p)
+	wants(t, err, nil, "")
+	if got := obj.(*corev1.Pod).Status.Conditions; len(got) != 1 {
+		t.Errorf("the pod's conditions are %+v, want Ready once", got)
+	}
+}
+
 func TestNodeLeavesRoomForTaintsAndDeletions(t *testing.T) {
 	c, ctx := local(t), t.Context()
 	_, err := c.api.As(node("n1")).RegisterNode(ctx, wanted("n1", nil))

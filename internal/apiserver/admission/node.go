@@ -36,6 +36,7 @@ func ownNode(r *Request) error {
 	if node.Name != r.Node {
 		return fmt.Errorf("modify node %q", node.Name)
 	}
+	node.Status.Conditions = firstOfEachType(node.Status.Conditions, func(c corev1.NodeCondition) string { return string(c.Type) })
 	old, update := r.Old.(*corev1.Node)
 	if !update {
 		old = &corev1.Node{}
@@ -174,6 +175,7 @@ func ownPod(r *Request) error {
 	if !ok {
 		return nil
 	}
+	pod.Status.Conditions = firstOfEachType(pod.Status.Conditions, func(c corev1.PodCondition) string { return string(c.Type) })
 	self, ok := r.Snapshot.Lookup(api.Key{Resource: "nodes", Name: r.Node}).(*corev1.Node)
 	if !ok {
 		self = &corev1.Node{}

@@ -259,3 +259,17 @@ func (r valueRule) shortened(text string) string {
 		return c
 	}, text)
 }
+
+// firstOfEachType returns a copy of conditions without repeated types. Controllers change only the first condition of a type, so
+// a second Ready would keep a lost node or its pod ready.
+func firstOfEachType[C any](conditions []C, typeOf func(C) string) []C {
+	var out []C
+	seen := map[string]bool{}
+	for _, c := range conditions {
+		if !seen[typeOf(c)] {
+			out = append(out, c)
+		}
+		seen[typeOf(c)] = true
+	}
+	return out
+}
