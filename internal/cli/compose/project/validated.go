@@ -73,17 +73,18 @@ func (v *validation) outline() *types.Project {
 	return p
 }
 
-// digest hashes all that the validation depends on: the loader, the files, and each variable whose name occurs in a file.
+// digest hashes the result and all that it depends on: the loader, the files, and each variable whose name occurs in a file.
 func (v *validation) digest() (string, error) {
 	hash := sha256.New()
-	fmt.Fprintln(hash, loaderVersion(), string(v.identity))
+	fmt.Fprintln(hash, loaderVersion(), string(v.identity), v.Name, v.Services)
 	names := slices.Sorted(maps.Keys(v.variables))
 	for _, file := range v.Files {
 		text, err := readRegular(file)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		exists := !errors.Is(err, fs.ErrNotExist)
+		if err != nil && exists {
 			return "", err
 		}
-		fmt.Fprintf(hash, "%q %x\n", file, sha256.Sum256(text))
+		fmt.Fprintf(hash, "%q %t %x\n", file, exists, sha256.Sum256(text))
 		for _, name := range names {
 			if bytes.Contains(text, []byte(name)) {
 				fmt.Fprintf(hash, "%q=%q\n", name, v.variables[name])

@@ -1,6 +1,7 @@
 package project
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -144,5 +145,40 @@ func TestFileThatChangesDuringTheLoadIsNotCached(t *testing.T) {
 	load(t, o)
 	if entries, err := os.ReadDir(o.CacheDir); len(entries) != 0 || err != nil {
 		t.Errorf("the cache has %v, %v; want no entry", entries, err)
+	}
+}
+
+func TestRemovalOfAnEmptyFileIsNoticed(t *testing.T) {
+	enter(t, map[string]string{
+		"compose.yaml": "include: [{path: db.yaml, env_file: db.env}]",
+		"db.yaml":      "services: {db: {image: db}}",
+		"db.env":       "",
+	})
+	o := Options{CacheDir: t.TempDir(), NameOnly: true}
+	load(t, o)
+	if err := os.Remove("db.env"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Load(t.Context(), o); err == nil {
+		t.Error("the project loads without db.env")
+	}
+}
+
+func TestDamagedEntryNamesNoOtherProject(t *testing.T) {
+	o, first := enterValidated(t)
+	files, err := filepath.Glob(filepath.Join(o.CacheDir, "*"))
+	if len(files) != 1 {
+		t.Fatalf("the cache has %q, %v; want one entry", files, err)
+	}
+	text, err := os.ReadFile(files[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(files[0], bytes.Replace(text, []byte(`"Name":"`), []byte(`"Name":"other`), 1), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	o.NameOnly = true
+	if got := load(t, o).Name; got != first.Name {
+		t.Errorf("the name is %q, want %q", got, first.Name)
 	}
 }
