@@ -1,4 +1,4 @@
-# A Wherry cluster of Debian machines, by default three members, for libvirt and VirtualBox. See docs/vagrant.md.
+# A Wherry cluster of Debian machines, by default three members, for libvirt and VirtualBox. See docs/guides/vagrant.md.
 
 # The other machines need the first machine's cluster.
 ENV["VAGRANT_NO_PARALLEL"] = "yes"

@@ -20,7 +20,7 @@ import (
 
 const (
 	// comparisonPage shows the comparisons, besides bench/results.md.
-	comparisonPage = "docs/performance.md"
+	comparisonPage = "docs/reference/performance.md"
 	// otherBuild is the name of the peer that -against selects.
 	otherBuild = "the other build"
 )
@@ -101,10 +101,10 @@ func (b *bench) publish(part string, c comparison, about string) error {
 		return nil
 	}
 	t.head = t.head[:4]
-	t.note("![How many times better than %s](%s.svg)", c.peerName, part)
+	t.note("![How many times better than %s](../figures/%s.svg)", c.peerName, part)
 	page := &report{to: io.Discard}
 	page.showAt("##", t)
-	return errors.Join(os.WriteFile(filepath.Join(b.root, "docs", part+".svg"), c.chart(), 0o644),
+	return errors.Join(os.WriteFile(filepath.Join(b.root, "docs", "figures", part+".svg"), c.chart(), 0o644),
 		page.save(filepath.Join(b.root, comparisonPage), part))
 }
 

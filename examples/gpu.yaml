@@ -1,4 +1,4 @@
-# Each pod gets a device of the class gpu.example.com. See docs/devices.md.
+# Each pod gets a device of the class gpu.example.com. See docs/guides/devices.md.
 apiVersion: resource.k8s.io/v1
 kind: ResourceClaimTemplate
 metadata: {name: one-gpu}

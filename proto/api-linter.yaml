@@ -1,4 +1,4 @@
-# The exceptions from Google's API Improvement Proposals (https://aip.dev) in wherry.v1. docs/grpc.md gives the reasons.
+# The exceptions from Google's API Improvement Proposals (https://aip.dev) in wherry.v1. docs/reference/grpc-api.md gives the reasons.
 - disabled_rules:
     # Objects have Kubernetes' names, and every method has messages of its own.
     - core::0123

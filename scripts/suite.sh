@@ -24,7 +24,7 @@ chaos      | ROUNDS=200 SEED=            | faults in the Raft cluster, under che
 crash      | CUTS=1000 SEED=0            | power cuts under the log, a replica and a cluster; elections on very slow disks
 soak       | LENGTH=1200                 | full load on all processors for LENGTH seconds: no election may be needed
 faults     | ROUNDS=100 SEED=            | faults on a testbed of 3 members and 2 nodes, under clients that count their writes
-walk       | MINUTES=30 SEED= ACTIONS= SCRIPT= SHRINK=10 STRICT= | the random walk of the whole cluster: see docs/walk.md
+walk       | MINUTES=30 SEED= ACTIONS= SCRIPT= SHRINK=10 STRICT= | the random walk of the whole cluster: see docs/internals/walk.md
 sweep      | MINUTES=30 SEED= ACTIONS= SHRINK=10 STRICT= | one action of the walk after the other, with a kill after each of its writes
 rollout    | ROLLOUTS=20 RATE=2000       | rolling updates under load, also behind an Ingress: no request may fail
 healing    |                             | on a quiet machine: an address moves within 3 s, and pods are replaced within 20 s
@@ -32,11 +32,11 @@ members    | RUN=^TestMembers            | a member with lead: last over ten kil
 backup     | RUN=^TestOffsite            | PostgreSQL to S3 and back to blank machines; faults during backups and restores; each way back; a move; RUN=TestSpeed measures
 snapshots  | RUN=                        | snapshots of PostgreSQL under load on ext4 and XFS; lost states and nodes; the snapshot tests of Kubernetes
 compose    | RUN=^TestCompose            | Compose files: PostgreSQL over reboots and restores, killed commands, networks, nginx, Tailscale; the speed of up
-docker     | RECORD= RUN=                | the same scenarios under the engine of Docker and under Wherry: see docs/compose-differences.md
+docker     | RECORD= RUN=                | the same scenarios under the engine of Docker and under Wherry: see docs/reference/compose-differences.md
 status     | RUN=                        | alerts over a power cut and a change of leader; remedies for volumes; the web page in Chromium
 network    | LENGTH=300 PODS=1000 RUN=   | endpoints that change under traffic; forbidden first packets; VPNs, firewalls and resolvers, or only the row RUN
 acme       |                             | certificates from pebble, by HTTP-01 and by DNS-01 with Knot
-gateway    | RUN= CHANNEL= KEEP=         | the conformance tests of the Gateway API, into docs/; Gateways under faults and attacks
+gateway    | RUN= CHANNEL= KEEP=         | the conformance tests of the Gateway API, into docs/reference/; Gateways under faults and attacks
 dashboards |                             | Prometheus in a pod: the series of the usual dashboards have plausible values
 registry   |                             | pulls from docker-registry: over a line that is cut, and with the registry off
 updates    | RUN=                        | PostgreSQL is rolled back with its data, also under kills; newer images in docker-registry
@@ -262,7 +262,7 @@ suite_operators() {
 	WHERRY_OPERATORS=$cache/operators gotest 60m "${RUN:-$all}" ./e2e/suites
 }
 
-# The newer daemons get a level that exists only in tests: see docs/upgrade.md.
+# The newer daemons get a level that exists only in tests: see docs/guides/upgrade.md.
 suite_upgrade() {
 	local old
 	$MAKE deps-test build BIN=.cache/newer MORE_LDFLAGS="-X $("$GO" list -m)/internal/base/level.testLevel=on"

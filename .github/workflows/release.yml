@@ -1,4 +1,4 @@
-# Publishes the release of a tag: see docs/versions.md. The job with the signing key cannot write to the repository, and
+# Publishes the release of a tag: see docs/reference/versions.md. The job with the signing key cannot write to the repository, and
 # the jobs that can write build nothing.
 name: release
 

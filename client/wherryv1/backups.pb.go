@@ -88,7 +88,7 @@ type ConfigureBackupsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Required. /DIRECTORY, NODE:/DIRECTORY, or an address of restic with sftp:, s3: or rest:.
 	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	// The text of a login file, see docs/backup.md.
+	// The text of a login file, see docs/guides/backup.md.
 	Login string `protobuf:"bytes,2,opt,name=login,proto3" json:"login,omitempty"`
 	// Required. The passphrase of the repository.
 	Passphrase string `protobuf:"bytes,3,opt,name=passphrase,proto3" json:"passphrase,omitempty"`

@@ -43,9 +43,9 @@ func checked[T any](v T, err error) func(*testing.T) T {
 	}
 }
 
-// manualExample returns the YAML example of docs/users.md that has the given kind.
+// manualExample returns the YAML example of docs/guides/users.md that has the given kind.
 func manualExample(t *testing.T, kind string) string {
-	for _, block := range strings.Split(string(checked(os.ReadFile("../../docs/users.md"))(t)), "```") {
+	for _, block := range strings.Split(string(checked(os.ReadFile("../../docs/guides/users.md"))(t)), "```") {
 		if text, ok := strings.CutPrefix(block, "yaml\n"); ok && strings.Contains(text, "kind: "+kind+"\n") {
 			return text
 		}

@@ -1,6 +1,6 @@
 // Conformance runs Kubernetes' own end-to-end suite against a new testbed, prints how many
 // tests pass, and removes the testbed. After a run of all conformance tests, or of whole areas
-// of the suite, it updates docs/conformance.md. `make conformance` builds all that it needs.
+// of the suite, it updates docs/reference/conformance.md. `make conformance` builds all that it needs.
 package main
 
 import (
@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	page     = "docs/conformance.md"
+	page     = "docs/reference/conformance.md"
 	standard = "Conformance" // the label that selects the tests of a conforming cluster
 	// claimSpace is the size of each node's sparse file system in a run of the whole suite, whose claims reserve 10 GiB each.
 	claimSpace = 256 << 30

@@ -30,9 +30,9 @@ type channel struct {
 // channels differ in the test of retries, whose field only the experimental definitions have.
 func channels() []channel {
 	return []channel{
-		{"standard", "docs/gateway-conformance.yaml",
+		{"standard", "docs/reference/gateway-conformance.yaml",
 			map[string]int{"GATEWAY-HTTP": 93, "GATEWAY-GRPC": 25, "GATEWAY-TLS": 35, "GATEWAY-TCP": 29}},
-		{"experimental", "docs/gateway-conformance-experimental.yaml",
+		{"experimental", "docs/reference/gateway-conformance-experimental.yaml",
 			map[string]int{"GATEWAY-HTTP": 94, "GATEWAY-GRPC": 25, "GATEWAY-TLS": 35, "GATEWAY-TCP": 29}},
 	}
 }

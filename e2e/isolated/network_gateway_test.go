@@ -23,7 +23,7 @@ const (
 	homeExternal = "10.99.9.249"
 )
 
-// TestGateways runs the commands of docs/gateways.md, with the files of examples/gateways.
+// TestGateways runs the commands of docs/guides/gateways.md, with the files of examples/gateways.
 func TestGateways(t *testing.T) {
 	b := newGatewayBed(t, "gateways")
 	m := newGatewayManual(b)
@@ -43,7 +43,7 @@ type gatewayManual struct{ page, dir string }
 func onTestbed(text []byte) string { return strings.ReplaceAll(string(text), "192.168.1.", "10.99.9.") }
 
 func newGatewayManual(b fixture.GatewayBed) gatewayManual {
-	m := gatewayManual{page: onTestbed(harness.Must(os.ReadFile("../../docs/gateways.md"))(b.T)), dir: b.TempDir()}
+	m := gatewayManual{page: onTestbed(harness.Must(os.ReadFile("../../docs/guides/gateways.md"))(b.T)), dir: b.TempDir()}
 	chain, key, err := cert.GenerateSelfSignedCertKey("*.example.com", nil, nil)
 	b.Must(err)
 	b.Roots.AppendCertsFromPEM(chain)

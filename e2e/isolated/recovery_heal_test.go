@@ -56,7 +56,7 @@ metadata: {name: web}
 spec: {minAvailable: 1, selector: {matchLabels: {app: web}}}
 `
 
-// TestSelfHealing lets the nodes of a small cluster come and go. The cluster settings are those of docs/settings.md.
+// TestSelfHealing lets the nodes of a small cluster come and go. The cluster settings are those of docs/guides/settings.md.
 func TestSelfHealing(t *testing.T) {
 	d := &harness.Cluster{T: t, Bed: harness.OwnBed(t, "heal", 1, 2, "")}
 	d.Connect()

@@ -25,7 +25,7 @@ func withDriver(t *testing.T, bed *testbed.Testbed) *harness.Cluster {
 	return d
 }
 
-// TestResourceClaims runs the example of docs/devices.md with a DRA driver. The pod keeps its device over a kill of noded and
+// TestResourceClaims runs the example of docs/guides/devices.md with a DRA driver. The pod keeps its device over a kill of noded and
 // a reboot. The driver's slice is deleted after the driver has ended.
 func TestResourceClaims(t *testing.T) {
 	t.Parallel()

@@ -1,4 +1,4 @@
-// Package parity runs the same scenarios under Docker and under Wherry. docs/compose-differences.md explains it.
+// Package parity runs the same scenarios under Docker and under Wherry. docs/reference/compose-differences.md explains it.
 //
 // A file in scenarios/ is one project. Its sections run in order, and begin with one of these lines:
 //

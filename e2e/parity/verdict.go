@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-const page = "docs/compose-differences.md"
+const page = "docs/reference/compose-differences.md"
 
 // CheckDocker compares Docker's answers with the recorded answers. With $WHERRY_UPDATE, it records them.
 func CheckDocker(t *testing.T, project string, answers []Answer) {

@@ -66,7 +66,7 @@ func newProject(t *testing.T) project {
 	server := httptest.NewServer(http.FileServer(http.Dir(filepath.Join(dir, "www"))))
 	t.Cleanup(server.Close)
 	// Go's cache of test results notices a change only in the files that the test's own process opens.
-	for _, name := range []string{".gitattributes", "go.mod", "docs/packages.md", "packaging/get.sh", "scripts/release.sh",
+	for _, name := range []string{".gitattributes", "go.mod", "docs/reference/packages.md", "packaging/get.sh", "scripts/release.sh",
 		"scripts/version.sh"} {
 		copyFile(t, filepath.Join("../..", name), filepath.Join(dir, name))
 	}
@@ -176,7 +176,7 @@ func TestPartialScript(t *testing.T) {
 // TestEarlierVersion runs the commands with which the manual verifies a downloaded package.
 func TestEarlierVersion(t *testing.T) {
 	p := newProject(t)
-	p.run(`sed -n '/^package=/,/sudo apt/p' docs/packages.md >commands.sh
+	p.run(`sed -n '/^package=/,/sudo apt/p' docs/reference/packages.md >commands.sh
 		for version in 0.1.0 0.1.1; do
 			mkdir $version; echo genuine >$version/wherry_${version}_amd64.deb
 			VERSION=$version WHERRY_SIGNING_KEY=$(<project.key) scripts/release.sh $version installer checksums

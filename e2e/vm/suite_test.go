@@ -30,7 +30,7 @@ const delayPods = `modprobe sch_netem
 	udevadm control --reload`
 
 // TestKubernetesSuite runs the areas of Kubernetes' end-to-end suite that need more of a kernel than a testbed can count on, and
-// writes the results into docs/conformance.md. e2e/conformance/machines.go names the tests.
+// writes the results into docs/reference/conformance.md. e2e/conformance/machines.go names the tests.
 func TestKubernetesSuite(t *testing.T) {
 	dir := os.Getenv("WHERRY_SUITE")
 	if _, err := os.Stat(filepath.Join(dir, "runner")); err != nil {

@@ -1,5 +1,5 @@
 // Package walk tests all features together: a random walk of the manual's commands and of faults, on a testbed with several
-// applications. docs/walk.md describes the checks, and how to add an action.
+// applications. docs/internals/walk.md describes the checks, and how to add an action.
 package walk
 
 import (

@@ -13,7 +13,7 @@ import (
 	"github.com/wherry-project/wherry/e2e/walk/rows"
 )
 
-// The checks. docs/walk.md describes them.
+// The checks. docs/internals/walk.md describes them.
 const (
 	checkData        = "data"
 	checkTruth       = "truth"

@@ -1,4 +1,4 @@
-# Three applications for docs/gateways.md. The image is that of ../hello.yaml.
+# Three applications for docs/guides/gateways.md. The image is that of ../hello.yaml.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: wiki}

@@ -1,4 +1,4 @@
-# Values for the Helm chart kube-prometheus-stack. See docs/monitoring.md.
+# Values for the Helm chart kube-prometheus-stack. See docs/guides/monitoring.md.
 
 # controld contains the controllers and the scheduler, so their dashboards and rules read the job "apiserver".
 kubeControllerManager:

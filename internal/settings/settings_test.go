@@ -19,16 +19,16 @@ import (
 
 func TestReference(t *testing.T) {
 	text := "# Settings of the cluster\n\nThese are the keys of the ConfigMap `kube-system/wherry`. " +
-		"[settings.md](../settings.md) shows how to change them.\n\n" + reference.Head("setting", "default", "allowed", "meaning")
+		"[settings.md](../guides/settings.md) shows how to change them.\n\n" + reference.Head("setting", "default", "allowed", "meaning")
 	for _, s := range table {
-		text += reference.Row("`"+s.name+"`", cmp.Or(s.usual, "none"), s.allowed, strings.ReplaceAll(s.meaning, "](", "](../"))
+		text += reference.Row("`"+s.name+"`", cmp.Or(s.usual, "none"), s.allowed, s.meaning)
 	}
 	reference.Page(t, "cluster", text)
 }
 
-// TestDocs checks the example of docs/settings.md.
+// TestDocs checks the example of docs/guides/settings.md.
 func TestDocs(t *testing.T) {
-	text, err := os.ReadFile("../../docs/settings.md")
+	text, err := os.ReadFile("../../docs/guides/settings.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,7 +36,7 @@ func TestDocs(t *testing.T) {
 }
 
 func TestExampleOfRegistries(t *testing.T) {
-	text, err := os.ReadFile("../../docs/images.md")
+	text, err := os.ReadFile("../../docs/guides/images.md")
 	if err != nil {
 		t.Fatal(err)
 	}

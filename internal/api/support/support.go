@@ -1,6 +1,6 @@
 // Package support knows what Wherry does with each field of pods, Services, claims and volumes. The Go types are newer than
 // Wherry's behaviour, and other code, such as Pod Security, trusts every field that they have. So the API and the nodes check
-// each object against one table, from which docs/fields.md is generated too.
+// each object against one table, from which docs/reference/fields.md is generated too.
 package support
 
 import (

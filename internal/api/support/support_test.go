@@ -18,7 +18,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-var update = flag.Bool("update", false, "rewrite the tables in docs/fields.md")
+var update = flag.Bool("update", false, "rewrite the tables in docs/reference/fields.md")
 
 // uncovered returns the fields of the types that have no row for all their values, and the rows' fields that do not exist.
 func uncovered(rows []row) (out []string) {
@@ -145,7 +145,7 @@ func TestDropInOtherGroups(t *testing.T) {
 }
 
 func TestDocs(t *testing.T) {
-	const file, first = "../../../docs/fields.md", "\n## Refused\n"
+	const file, first = "../../../docs/reference/fields.md", "\n## Refused\n"
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)

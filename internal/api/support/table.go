@@ -31,7 +31,7 @@ const (
 )
 
 // table has every field of pods, Services, claims and volumes, and their well-known annotations. A field works only if code
-// acts on it. After a change, run this package's tests with -update for docs/fields.md.
+// acts on it. After a change, run this package's tests with -update for docs/reference/fields.md.
 var table = []row{
 	{Refused, pods, seccompKey + "=localhost/* " + seccompKeys + "=localhost/*",
 		"the profile would not be applied; remove the annotation, and set securityContext.seccompProfile"},
@@ -96,13 +96,13 @@ var table = []row{
 		"metadata[batch.kubernetes.io/job-completion-index] metadata[kubernetes.io/config.mirror] metadata[wherry.dev/start-after]", ""},
 	{Works, "Service", "metadata[service.beta.kubernetes.io/load-balancer-source-ranges] " + annotations(AddressAnnotations...), ""},
 	{Works, pods, "metadata[wherry.dev/container-options]",
-		"[Devices, ulimits and the stop signal](annotations.md#devices-ulimits-and-the-stop-signal), under Pod Security."},
-	{Works, "Service", "metadata[wherry.dev/dns-aliases]", "[Further names](network.md#aliases) within the namespace."},
+		"[Devices, ulimits and the stop signal](../guides/rollouts.md#devices-ulimits-and-the-stop-signal), under Pod Security."},
+	{Works, "Service", "metadata[wherry.dev/dns-aliases]", "[Further names](../guides/network.md#aliases) within the namespace."},
 	{Works, pods, "metadata[wherry.dev/copy-image-files]",
-		"[Fills an empty volume](storage.md#starting-with-the-images-files) from the image. Every level of Pod Security allows it."},
-	{Works, pods, "metadata[wherry.dev/backup-directories]", "[Backs up hostPath volumes](restore.md#directories-of-the-host) in place."},
+		"[Fills an empty volume](../guides/storage.md#starting-with-the-images-files) from the image. Every level of Pod Security allows it."},
+	{Works, pods, "metadata[wherry.dev/backup-directories]", "[Backs up hostPath volumes](../guides/restore.md#directories-of-the-host) in place."},
 	{Works, "PersistentVolumeClaim", "metadata[wherry.dev/grow]",
-		"A claim of the class `local` [grows by itself](storage.md#growing-automatically)."},
+		"A claim of the class `local` [grows by itself](../guides/storage.md#growing-automatically)."},
 	{Works, "PersistentVolumeClaim", "metadata[volume.kubernetes.io/selected-node] metadata[volume.kubernetes.io/storage-provisioner] " +
 		"metadata[pv.kubernetes.io/bind-completed]", ""},
 	{Works, "PersistentVolume", "metadata[pv.kubernetes.io/provisioned-by] metadata[pv.kubernetes.io/bound-by-controller]", ""},
@@ -127,7 +127,7 @@ var table = []row{
 	{Works, "ContainerPort", "name hostPort containerPort protocol hostIP", ""},
 	{Works, "ContainerResizePolicy", "resourceName restartPolicy", ""},
 	{Works, "ResourceRequirements", "limits requests claims", ""},
-	{Works, "PodSpec", "resourceClaims", "See [dynamic resource allocation](devices.md)."},
+	{Works, "PodSpec", "resourceClaims", "See [dynamic resource allocation](../guides/devices.md)."},
 	{Works, "PodResourceClaim", "name resourceClaimName resourceClaimTemplateName", ""},
 	{Works, "ResourceClaim", "name request", ""},
 	{Works, "PodStatus", "resourceClaimStatuses extendedResourceClaimStatus", ""},
@@ -160,10 +160,10 @@ var table = []row{
 	{Works, "SecurityContext", "capabilities privileged readOnlyRootFilesystem allowPrivilegeEscalation procMount", ""},
 	{Works, "PodSecurityContext", "supplementalGroups supplementalGroupsPolicy fsGroup fsGroupChangePolicy", ""},
 	{Works, "PodSecurityContext", "sysctls",
-		"Only the safe ones and those of [`allowed-unsafe-sysctls`](settings.md); others get a Warning."},
+		"Only the safe ones and those of [`allowed-unsafe-sysctls`](../guides/settings.md); others get a Warning."},
 	{Works, "Capabilities", "add drop", ""},
 	{Works, "SeccompProfile", "type localhostProfile", "Profiles lie below `/var/lib/wherry/seccomp`."},
-	{Works, "AppArmorProfile", "type localhostProfile", "A node without [AppArmor](isolation.md#apparmor) allows only `Unconfined`."},
+	{Works, "AppArmorProfile", "type localhostProfile", "A node without [AppArmor](../guides/isolation.md#apparmor) allows only `Unconfined`."},
 	{Works, "HostAlias", "ip hostnames", ""},
 	{Works, "PodDNSConfig", "nameservers searches options", ""},
 	{Works, "PodReadinessGate", "conditionType", ""},
@@ -188,7 +188,7 @@ var table = []row{
 	{Works, "VolumeDevice", "name devicePath", ""},
 	{Works, sources, "hostPath nfs csi", ""},
 	{Works, "VolumeSource", "emptyDir secret configMap downwardAPI projected persistentVolumeClaim ephemeral", ""},
-	{Works, "VolumeSource", "image", "See [images as volumes](images.md#images-as-volumes)."},
+	{Works, "VolumeSource", "image", "See [images as volumes](../guides/images.md#images-as-volumes)."},
 	{Works, "ImageVolumeSource", "reference pullPolicy", ""},
 	{Works, "HostPathVolumeSource", "path type", ""},
 	{Works, "EmptyDirVolumeSource", "sizeLimit", ""},

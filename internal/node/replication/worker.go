@@ -1,5 +1,5 @@
 // Package replication decides what a node does next with its replica of a replicated volume. It has only pure functions, and its tests
-// search their states together with those of volumestate/replicas and DRBD. docs/replication-protocol.md explains the protocol.
+// search their states together with those of volumestate/replicas and DRBD. docs/internals/replication-protocol.md explains the protocol.
 //
 // A volume has one worker, which repeats these steps in this order, one action at a time:
 //

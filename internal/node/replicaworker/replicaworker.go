@@ -1,6 +1,6 @@
 // Package replicaworker runs a worker for each replica of a replicated volume on the node. Package replication chooses a worker's
 // steps in the protocol. This package carries the steps out, creates and grows the replica, reports its state, and decides when pods
-// may use it. docs/replication-protocol.md explains the protocol.
+// may use it. docs/internals/replication-protocol.md explains the protocol.
 //
 // A worker may die with noded at any point: the kernel keeps the device, and the next worker continues from the stored record and
 // session. A worker never waits for the volume's file system, which hangs while the device is suspended. A node without

@@ -112,7 +112,7 @@ func TestNoAdviceToRemove(t *testing.T) {
 		})
 	})
 	root := os.DirFS("../../..")
-	pages, err := fs.Glob(root, "docs/*.md")
+	pages, err := fs.Glob(root, "docs/*/*.md")
 	if err != nil || len(pages) == 0 {
 		t.Fatal(pages, err)
 	}

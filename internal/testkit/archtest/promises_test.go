@@ -19,7 +19,7 @@ func readText(t *testing.T, name string) string {
 }
 
 func TestPromisesNameTheirTests(t *testing.T) {
-	page := regexp.MustCompile(`.*\n\| --- .*`).ReplaceAllString(readText(t, "docs/promises.md"), "") // without the tables' heads
+	page := regexp.MustCompile(`.*\n\| --- .*`).ReplaceAllString(readText(t, "docs/internals/promises.md"), "") // without the tables' heads
 	rows := regexp.MustCompile(`(?m)^\|(.+)\|(.+)\|(.+)\|$`).FindAllStringSubmatch(page, -1)
 	if len(rows) == 0 || len(rows) != strings.Count(page, "\n|") {
 		t.Fatalf("%d of %d rows have three columns", len(rows), strings.Count(page, "\n|"))
@@ -39,12 +39,12 @@ func TestPromisesNameTheirTests(t *testing.T) {
 }
 
 func TestEverySectionHasItsPromises(t *testing.T) {
-	promises := readText(t, "docs/promises.md")
+	promises := readText(t, "docs/internals/promises.md")
 	for _, page := range []string{"security.md", "security-reference.md", "gateways.md"} {
 		for _, heading := range regexp.MustCompile(`(?m)^###? (.+)`).FindAllStringSubmatch(readText(t, "docs/"+page), -1) {
 			anchor := strings.NewReplacer(" ", "-", "'", "", ",", "").Replace(strings.ToLower(heading[1]))
 			if link := page + "#" + anchor; anchor != "not-built" && !strings.Contains(promises, "("+link+")") {
-				t.Errorf("docs/promises.md has no row that links to %s", link)
+				t.Errorf("docs/internals/promises.md has no row that links to %s", link)
 			}
 		}
 	}
@@ -56,7 +56,7 @@ var nodeReport = regexp.MustCompile(`\b(Status\.(NodeInfo|Addresses|Images|Alloc
 	`claims\.(LocalCapacity|LocalRoom|SnapshotCount|NoTrash|UnclaimedAnnotation|UnclaimedOn|ReplicaKey|ReplicaSupport))\b`)
 
 func TestEveryReaderOfNodesIsListed(t *testing.T) {
-	_, readers, _ := strings.Cut(readText(t, "docs/promises.md"), "\n## Readers of what nodes write\n")
+	_, readers, _ := strings.Cut(readText(t, "docs/internals/promises.md"), "\n## Readers of what nodes write\n")
 	sources, err := readSources(os.DirFS("../../.."))
 	if err != nil {
 		t.Fatal(err)
@@ -67,7 +67,7 @@ func TestEveryReaderOfNodesIsListed(t *testing.T) {
 			continue
 		}
 		if field := nodeReport.FindString(readText(t, s.name)); field != "" {
-			t.Errorf("%s reads %s: test it with a lying node, and list it in docs/promises.md", s.name, field)
+			t.Errorf("%s reads %s: test it with a lying node, and list it in docs/internals/promises.md", s.name, field)
 		}
 	}
 }

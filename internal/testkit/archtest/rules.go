@@ -1,4 +1,4 @@
-// Package archtest checks the repository against the rules of docs/layout.md. rules.go has the tables:
+// Package archtest checks the repository against the rules of docs/internals/layout.md. rules.go has the tables:
 // which folders and packages may import which, and which modules a program must not link.
 package archtest
 

@@ -37,7 +37,7 @@ type verdict struct {
 	Object   api.Object `json:",omitempty"`
 	Errors   []problem
 	Warnings []string
-	// Unsupported means that docs/fields.md refuses a field of the object.
+	// Unsupported means that docs/reference/fields.md refuses a field of the object.
 	Unsupported bool
 }
 

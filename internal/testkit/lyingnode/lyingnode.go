@@ -1,5 +1,5 @@
 // Package lyingnode has what root on a node might report, for the tests of the code that reads a node's reports. Admission
-// accepts all of it. docs/promises.md lists the readers.
+// accepts all of it. docs/internals/promises.md lists the readers.
 package lyingnode
 
 import (

@@ -116,14 +116,14 @@ func TestReference(t *testing.T) {
 	}
 	const name = `^([a-z]+\.)?wherry\.dev/[A-Za-z-]+$`
 	Page(t, "annotations", "# Annotations, labels, taints, conditions and finalizers\n\n"+
-		"[annotations.md](../annotations.md) and [ingress.md](../ingress.md#annotations) explain the annotations that you set, "+
+		"[annotations.md](../guides/rollouts.md) and [ingress.md](../guides/ingress.md#annotations) explain the annotations that you set, "+
 		"including the supported annotations of ingress-nginx. Wherry writes the others.\n\n"+
 		table("name", func(c constant) bool { return regexp.MustCompile(name).MatchString(c.value) }, name))
 	Page(t, "files", "# Files\n\nMost of these paths are the defaults of settings. "+
-		"[packages.md](../packages.md) lists the package's files.\n\n"+
+		"[packages.md](packages.md) lists the package's files.\n\n"+
 		table("path", func(c constant) bool { return c.marked("file") }, `^/(etc|var/lib|run)/wherry/[\w./-]+$`))
 	slices.SortStableFunc(constants, func(a, b constant) int { return cmp.Compare(len(a.value), len(b.value)) })
 	Page(t, "ports", "# Ports\n\nBesides these ports, nodes have those of Services of type LoadBalancer: 80 and 443 for the ingress.\n"+
-		"[security-reference.md](../security-reference.md#ports) says what protects them.\n\n"+
+		"[security-reference.md](security.md#ports) says what protects them.\n\n"+
 		table("port", func(c constant) bool { return c.marked("port") }, `^\z.`))
 }

@@ -1,5 +1,5 @@
 // Package drbd controls one node's side of a volume that the kernel's DRBD 8.4 mirrors. Package drbdtest has a fake, and the
-// tests that both must pass. docs/replication-protocol.md lists the kernel's traps.
+// tests that both must pass. docs/internals/replication-protocol.md lists the kernel's traps.
 package drbd
 
 import (

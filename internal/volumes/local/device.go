@@ -49,7 +49,7 @@ func (v *device) top() *os.File {
 // path returns the path of the device that has the file system.
 func (v *device) path() string { return v.top().Name() }
 
-// replicaOptions keep ext4 from sending flushes, which DRBD can lose (trap 10 in docs/replication-protocol.md). The thread that
+// replicaOptions keep ext4 from sending flushes, which DRBD can lose (trap 10 in docs/internals/replication-protocol.md). The thread that
 // initializes inode tables would send a flush in spite of barrier=0. These options are safe only because openReplica has made the
 // image synchronous.
 const replicaOptions = "barrier=0,noinit_itable"

@@ -1,5 +1,5 @@
 // Package points has the rules for restore points: which copies of data count, which of them form one moment of an application,
-// and which copy is a claim's newest. Its functions are pure; docs/restore-points.md says who calls them.
+// and which copy is a claim's newest. Its functions are pure; docs/internals/restore-points.md says who calls them.
 package points
 
 import (

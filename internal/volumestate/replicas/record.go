@@ -1,5 +1,5 @@
 // Package replicas has the record by which Raft decides which replica of a replicated volume continues, the changes to the record,
-// and the controller's decisions. All are pure functions. docs/replication-protocol.md explains the protocol, and the tests of
+// and the controller's decisions. All are pure functions. docs/internals/replication-protocol.md explains the protocol, and the tests of
 // node/replication search its states.
 package replicas
 

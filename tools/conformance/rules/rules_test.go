@@ -46,7 +46,7 @@ type verdict struct {
 	Object   any
 	Errors   []problem
 	Warnings []string
-	// Unsupported means that Wherry refuses a field on purpose, which docs/fields.md lists.
+	// Unsupported means that Wherry refuses a field on purpose, which docs/reference/fields.md lists.
 	Unsupported bool
 }
 
