@@ -23,16 +23,16 @@ func (b *backups) configure() *cobra.Command {
 			"from then on. Every machine needs the package restic. REPOSITORY is one of:\n\n" +
 			"    NODE:/DIRECTORY            a disk at one node\n" +
 			"    /DIRECTORY                 a directory that all machines have mounted\n" +
-			"    sftp:USER@HOST:/DIRECTORY  --login-file is a private SSH key\n" +
-			"    s3:https://HOST/BUCKET     --login-file sets AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY\n" +
-			"    rest:https://HOST/         --login-file sets RESTIC_REST_USERNAME and RESTIC_REST_PASSWORD\n\n" +
+			"    sftp:USER@HOST:/DIRECTORY  --credentials-file is a private SSH key\n" +
+			"    s3:https://HOST/BUCKET     --credentials-file sets AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY\n" +
+			"    rest:https://HOST/         --credentials-file sets RESTIC_REST_USERNAME and RESTIC_REST_PASSWORD\n\n" +
 			keepCredentials,
 		Example: "  wherry backup configure n1:/mnt/usb/wherry --passphrase-file passphrase\n" +
 			"  wherry backup configure s3:https://s3.example.com/home " +
-			"--login-file s3.env --passphrase-file passphrase",
+			"--credentials-file s3.env --passphrase-file passphrase",
 	}
 	passphraseFile := passphraseFlag(cmd.Flags())
-	cmd.Flags().StringVar(&loginFile, "login-file", "",
+	cmd.Flags().StringVar(&loginFile, "credentials-file", "",
 		"file with the login for the repository: lines NAME=VALUE, or an SSH key")
 	cmd.RunE = b.connected(func(ctx context.Context, args []string) error {
 		login, err := statefile.Login(loginFile)

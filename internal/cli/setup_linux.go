@@ -35,7 +35,7 @@ func (m *machineCommand) runCreate(cmd *cobra.Command) error {
 func (m *machineCommand) addRestore(ctx context.Context, o *setup.Options) error {
 	if m.restore == "" {
 		if m.loginFile != "" || m.at != "" || *m.passphraseFile != "" {
-			return errors.New("--login-file, --at and --passphrase-file need --restore")
+			return errors.New("--credentials-file, --at and --passphrase-file need --restore")
 		}
 		return nil
 	}
@@ -43,7 +43,7 @@ func (m *machineCommand) addRestore(ctx context.Context, o *setup.Options) error
 	if err != nil {
 		return err
 	}
-	o.Restore = []string{"--repository=" + m.restore, "--login-file=" + m.loginFile, "--at=" + m.at}
+	o.Restore = []string{"--repository=" + m.restore, "--credentials-file=" + m.loginFile, "--at=" + m.at}
 	o.Passphrase = string(passphrase)
 	return nil
 }

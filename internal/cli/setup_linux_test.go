@@ -49,7 +49,7 @@ func TestRestoreOptions(t *testing.T) {
 		{name: "--at alone must not create a new cluster", at: "2030-01-02", err: "need --restore"},
 		{name: "nor --passphrase-file", passphraseFile: passphrase, err: "need --restore"},
 		{name: "a restore", restore: "/usb", at: "2030-01-02", passphraseFile: passphrase, want: setup.Options{
-			Restore:    []string{"--repository=/usb", "--login-file=", "--at=2030-01-02"},
+			Restore:    []string{"--repository=/usb", "--credentials-file=", "--at=2030-01-02"},
 			Passphrase: "secret",
 		}},
 	} {

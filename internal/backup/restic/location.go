@@ -103,13 +103,13 @@ func parseURL(scheme, address string) (*url.URL, error) {
 	}
 	if _, has := u.User.Password(); has {
 		return nil, errors.New("the repository's address contains a password, which Events would show: " +
-			"pass it with --login-file")
+			"pass it with --credentials-file")
 	}
 	return u, nil
 }
 
 // ErrLoginFile marks the errors of Resolve that concern the login file.
-var ErrLoginFile = errors.New("--login-file")
+var ErrLoginFile = errors.New("--credentials-file")
 
 // Resolve validates what a user has entered. If the credentials for SFTP name no host key, Resolve adds the
 // keys that the server presents now, and returns their fingerprints.

@@ -69,7 +69,7 @@ func newClient(cas string) (*http.Client, error) {
 	if cas != "" {
 		config.RootCAs = x509.NewCertPool()
 		if !certparse.AppendToPool(config.RootCAs, []byte(cas)) {
-			return nil, errors.New("--login-file: the certificates are not valid")
+			return nil, errors.New("--credentials-file: the certificates are not valid")
 		}
 	}
 	return &http.Client{Transport: &http.Transport{TLSClientConfig: config}}, nil

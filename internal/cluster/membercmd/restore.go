@@ -34,7 +34,7 @@ func restoreCommand() *cobra.Command {
 		"file with the backup's passphrase, or - for standard input; default: prompt for it")
 	f.StringVar(&from.repository.Address, "repository", "",
 		"repository of the scheduled backups; a directory must be on this machine")
-	f.StringVar(&from.repository.LoginFile, "login-file", "", "file with the login for the repository")
+	f.StringVar(&from.repository.LoginFile, "credentials-file", "", "file with the login for the repository")
 	f.StringVar(&from.repository.At, "at", "",
 		"use the repository's last backups up to this time, or the state with this ID; default: the newest")
 	memberconfig.Bind(cmd, func(ctx context.Context, cfg memberconfig.Config, args []string) error {
