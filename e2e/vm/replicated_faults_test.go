@@ -15,7 +15,7 @@ var (
 	seed      = flag.Uint64("seed", 0, "the seed of the random rounds; 0 chooses one")
 )
 
-// faults has the rows of the fault table in docs/guides/replication.md.
+// faults has the rows of the fault table in docs/reference/replication.md.
 var faults = []step{
 	{"PrimaryDies", replicated.primaryDies},
 	{"SecondaryDies", replicated.secondaryDies},

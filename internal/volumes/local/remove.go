@@ -12,7 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/beneath"
 )
 
-// Reason says why the data of a volume were removed. docs/guides/storage.md lists every reason.
+// Reason says why the data of a volume were removed. docs/reference/storage.md lists every reason.
 type Reason string
 
 // The reasons for a removal.

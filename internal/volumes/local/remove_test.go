@@ -199,17 +199,17 @@ func TestRemovalsAreReported(t *testing.T) {
 	}
 }
 
-// TestReasonsAreDocumented checks that docs/guides/storage.md lists every reason for a removal.
+// TestReasonsAreDocumented checks that docs/reference/storage.md lists every reason for a removal.
 func TestReasonsAreDocumented(t *testing.T) {
 	source, err := os.ReadFile("remove.go")
-	page, pageErr := os.ReadFile("../../../docs/guides/storage.md")
+	page, pageErr := os.ReadFile("../../../docs/reference/storage.md")
 	reasons := regexp.MustCompile(`Reason = "(.+)"`).FindAllSubmatch(source, -1)
 	if err != nil || pageErr != nil || len(reasons) == 0 {
 		t.Fatal(reasons, err, pageErr)
 	}
 	for _, r := range reasons {
 		if !bytes.Contains(page, r[1]) {
-			t.Errorf("docs/guides/storage.md does not list the reason %q", r[1])
+			t.Errorf("docs/reference/storage.md does not list the reason %q", r[1])
 		}
 	}
 }
