@@ -93,7 +93,7 @@ settings() {
 			}
 			print line "\n#" key ": " value
 		}'
-	[[ $name != noded ]] || printf '%s\n' '' '# access to image registries, by host[:port]; see docs/guides/images.md' '#registries: {}'
+	[[ $name != noded ]] || printf '%s\n' '' '# access to image registries, by host[:port]; see docs/reference/images.md' '#registries: {}'
 }
 
 case $1 in

@@ -105,7 +105,7 @@ func (r *recovery) composeNode() string {
 	return nodes[0]
 }
 
-// composeUp starts the Compose project on one node, as docs/guides/from-compose.md says.
+// composeUp starts the Compose project on one node, as docs/reference/compose.md says.
 func (r *recovery) composeUp(misplaced bool) result {
 	node := r.composeNode()
 	elsewhere := slices.DeleteFunc(r.app.claims(), func(claim string) bool {

@@ -101,7 +101,7 @@ func TestDownDiscardsOnlyDeclaredVolumes(t *testing.T) {
 }
 
 func TestManualListsWhatComposeRefuses(t *testing.T) {
-	manual, err := os.ReadFile("../../docs/guides/from-compose.md")
+	manual, err := os.ReadFile("../../docs/reference/compose.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +112,7 @@ func TestManualListsWhatComposeRefuses(t *testing.T) {
 		}
 		row += " | " + u.remedy + " |\n"
 		if !strings.Contains(string(manual), row) {
-			t.Errorf("docs/guides/from-compose.md lacks the row\n%s", row)
+			t.Errorf("docs/reference/compose.md lacks the row\n%s", row)
 		}
 	}
 }

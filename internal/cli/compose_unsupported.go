@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// unsupported is a group of Docker's flags or commands that `wherry compose` refuses. docs/guides/from-compose.md has a row for each.
+// unsupported is a group of Docker's flags or commands that `wherry compose` refuses. docs/reference/compose.md has a row for each.
 type unsupported struct {
 	// commands lists the commands that have the flags. "compose" stands for the place before the command.
 	commands string

@@ -36,11 +36,11 @@ func TestDocs(t *testing.T) {
 }
 
 func TestExampleOfRegistries(t *testing.T) {
-	text, err := os.ReadFile("../../docs/guides/images.md")
+	text, err := os.ReadFile("../../docs/guides/registries.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, _ := strings.Cut(string(text), "\n## Registries\n")
+	_, section, _ := strings.Cut(string(text), "\n## Configure mirrors and connections\n")
 	checkExample(t, section)
 }
 

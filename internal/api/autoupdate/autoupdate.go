@@ -12,7 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/crontab"
 )
 
-// The annotations of a Deployment or StatefulSet: docs/guides/updates.md.
+// The annotations of a Deployment or StatefulSet: docs/reference/updates.md.
 const (
 	// Follow lets Wherry update a workload's images when their tags move, if its value is digest.
 	Follow = "wherry.dev/auto-update"

@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
-// The annotations by which users choose behaviour that Kubernetes does not have: docs/guides/rollouts.md.
+// The annotations by which users choose behaviour that Kubernetes does not have: docs/reference/rollouts.md.
 const (
 	// AutoRollback rolls a Deployment or StatefulSet back when its rollout exceeds the progress deadline. With the
 	// value "data", its claims return too.
