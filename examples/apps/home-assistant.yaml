@@ -31,6 +31,6 @@ spec:
           requests: {memory: 512Mi}
           limits:
             memory: 2Gi
-            # home.arpa/zigbee: 1 # a USB stick; see "Device files" in docs/guides/drivers.md
+            # home.arpa/zigbee: 1 # a USB stick; see "Device files" in docs/guides/devices.md
         volumeMounts: [{name: config, mountPath: /config}]
       volumes: [{name: config, persistentVolumeClaim: {claimName: config}}]

@@ -30,7 +30,7 @@ spec:
           requests: {memory: 512Mi}
           limits:
             memory: 2Gi
-            # home.arpa/gpu: 1 # for transcoding; see "Device files" in docs/guides/drivers.md
+            # home.arpa/gpu: 1 # for transcoding; see "Device files" in docs/guides/devices.md
         volumeMounts:
         - {name: config, mountPath: /config}
         - {name: cache, mountPath: /cache}

@@ -33,7 +33,7 @@ func TestDNSForward(t *testing.T) {
 }
 
 func TestExampleOfDNSForward(t *testing.T) {
-	text, err := os.ReadFile("../../docs/guides/network.md")
+	text, err := os.ReadFile("../../docs/reference/network.md")
 	if err != nil {
 		t.Fatal(err)
 	}
