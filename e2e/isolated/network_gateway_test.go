@@ -23,27 +23,30 @@ const (
 	homeExternal = "10.99.9.249"
 )
 
-// TestGateways runs the commands of docs/guides/gateways.md, with the files of examples/gateways.
+// TestGateways runs the commands of docs/guides/gateways.md and of the guides that build on it, with the files of examples/gateways.
 func TestGateways(t *testing.T) {
 	b := newGatewayBed(t, "gateways")
 	m := newGatewayManual(b)
 	b.RunSteps([]fixture.GatewayStep{
 		{Name: "manifests", Do: m.manifests},
 		{Name: "home", Do: m.home},
-		{Name: "login", Do: m.login},
+		{Name: "authentication", Do: m.authentication},
 		{Name: "canary and rollout", Do: m.canary},
 		{Name: "status and why", Do: m.diagnosis},
 	})
 }
 
-// gatewayManual is the page, and the directory in which its commands run.
-type gatewayManual struct{ page, dir string }
+// gatewayManual is the text of the pages, and the directory in which their commands run.
+type gatewayManual struct{ text, dir string }
 
 // onTestbed replaces the addresses of the manual's network.
 func onTestbed(text []byte) string { return strings.ReplaceAll(string(text), "192.168.1.", "10.99.9.") }
 
 func newGatewayManual(b fixture.GatewayBed) gatewayManual {
-	m := gatewayManual{page: onTestbed(harness.Must(os.ReadFile("../../docs/guides/gateways.md"))(b.T)), dir: b.TempDir()}
+	m := gatewayManual{dir: b.TempDir()}
+	for _, page := range []string{"guides/gateways.md", "guides/authentication.md", "guides/gateway-canary.md", "reference/gateways.md"} {
+		m.text += onTestbed(harness.Must(os.ReadFile("../../docs/" + page))(b.T))
+	}
 	chain, key, err := cert.GenerateSelfSignedCertKey("*.example.com", nil, nil)
 	b.Must(err)
 	b.Roots.AppendCertsFromPEM(chain)
@@ -75,15 +78,19 @@ func codeBlocks(text, language string) (blocks []string) {
 	return blocks
 }
 
-// commands returns the blocks of commands in a section, which must have count of them.
-func (m gatewayManual) commands(b fixture.GatewayBed, title string, count int) []string {
-	_, section, _ := strings.Cut(m.page, "\n## "+title+"\n")
+// commands returns the wherry commands of a section as a script. The section must have count of them.
+// A command continues on the indented lines that follow it.
+func (m gatewayManual) commands(b fixture.GatewayBed, title string, count int) string {
+	_, section, _ := strings.Cut(m.text, "\n## "+title+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
-	blocks := codeBlocks(section, "sh")
-	if len(blocks) != count {
-		b.Fatalf("the section %q has %d blocks of commands, want %d", title, len(blocks), count)
+	var commands []string
+	for _, match := range regexp.MustCompile(`(?m)^\$ (wherry .*\n(?:  .*\n)*)`).FindAllStringSubmatch(section, -1) {
+		commands = append(commands, match[1])
 	}
-	return blocks
+	if len(commands) != count {
+		b.Fatalf("the section %q has %d commands, want %d", title, len(commands), count)
+	}
+	return strings.Join(commands, "")
 }
 
 // run lifts the time limits that a busy machine can exceed: that of the installation, and client-go's 32 seconds for the
@@ -102,7 +109,7 @@ func (m gatewayManual) run(b fixture.GatewayBed, commands string) string {
 // manifests checks that a manifest that names its file equals the file, and that the API accepts the others.
 func (m gatewayManual) manifests(b fixture.GatewayBed) {
 	var others []string
-	for _, block := range codeBlocks(m.page, "yaml") {
+	for _, block := range codeBlocks(m.text, "yaml") {
 		first, _, _ := strings.Cut(block, "\n")
 		if name, isFile := strings.CutPrefix(first, "# "); !isFile {
 			others = append(others, block)
@@ -115,11 +122,10 @@ func (m gatewayManual) manifests(b fixture.GatewayBed) {
 }
 
 func (m gatewayManual) home(b fixture.GatewayBed) {
-	blocks := m.commands(b, "A home with two Gateways", 3)
-	if out := m.run(b, blocks[0]); strings.Count(out, " unchanged\n") != 10 {
+	if out := m.run(b, m.commands(b, "Prepare the cluster", 2)); strings.Count(out, " unchanged\n") != 10 {
 		b.Errorf("the second installation of the definitions prints\n%s", out)
 	}
-	m.run(b, blocks[1]+blocks[2])
+	m.run(b, m.commands(b, "Create the Gateways", 4)+m.commands(b, "Publish the applications", 1))
 	trustIngressCA(b)
 	b.AnswersAt(homeInternal, "https://wiki.home.arpa/", "v1")
 	b.AnswersAt(homeExternal, "https://blog.example.com/", "posts")
@@ -128,8 +134,8 @@ func (m gatewayManual) home(b fixture.GatewayBed) {
 		b.Errorf("the wiki answers at the external address: %s", page)
 	}
 
-	_, want, _ := strings.Cut(m.page, "$ wherry ingress list\n")
-	want, _, _ = strings.Cut(want, "$ ")
+	_, want, _ := strings.Cut(m.text, "$ wherry ingress list\n")
+	want, _, _ = strings.Cut(want, "```")
 	varying := regexp.MustCompile(` +|until \S+`)
 	if got := b.Wherry("", "ingress", "list"); varying.ReplaceAllString(got, " ") != varying.ReplaceAllString(want, " ") {
 		b.Errorf("wherry ingress list prints\n%s\nand the page has\n%s", got, want)
@@ -139,8 +145,8 @@ func (m gatewayManual) home(b fixture.GatewayBed) {
 	b.Says(testbed.Client, "network/internal   wiki.home.arpa/", "wherry", "--kubeconfig=/run/ann", "ingress", "list")
 }
 
-func (m gatewayManual) login(b fixture.GatewayBed) {
-	m.run(b, m.commands(b, "A login", 1)[0])
+func (m gatewayManual) authentication(b fixture.GatewayBed) {
+	m.run(b, m.commands(b, "Store the passwords", 1)+m.commands(b, "Protect an HTTPRoute", 1))
 	b.AnswersAt(homeExternal, "https://photos.example.com/", "401 Unauthorized")
 	b.AnswersAt(homeExternal, "https://ann:wrong@photos.example.com/", "401 Unauthorized")
 	b.AnswersAt(homeExternal, "https://ann:secret@photos.example.com/", "albums")
@@ -148,18 +154,17 @@ func (m gatewayManual) login(b fixture.GatewayBed) {
 
 // canary follows the canary, and then replaces the pod of the new version. From the promotion on, no request may fail.
 func (m gatewayManual) canary(b fixture.GatewayBed) {
-	blocks := m.commands(b, "A canary", 3)
 	wiki := fixture.Visit{From: testbed.Client, To: homeInternal, URL: "https://wiki.home.arpa/"}
 	tester := wiki
 	tester.Canary = "always"
-	m.run(b, blocks[0])
+	m.run(b, m.commands(b, "Start the canary", 3))
 	awaitVersions(b.IngressBed, tester, "v2")
 	awaitVersions(b.IngressBed, wiki, "v1")
-	m.run(b, blocks[1])
+	m.run(b, m.commands(b, "Send traffic to the canary", 1))
 	awaitVersions(b.IngressBed, wiki, "v1 v2")
 	b.Says(testbed.Client, "wiki:80 80%, wiki-next:80 20%", "wherry", "ingress", "list")
 	answers, err := underLoad(b.IngressBed, []fixture.Visit{wiki}, func() {
-		m.run(b, blocks[2])
+		m.run(b, m.commands(b, "Switch to the new version", 3))
 		awaitVersions(b.IngressBed, wiki, "v2")
 		replacePods(b.IngressBed, "default", "deployment/wiki-next")
 	})

@@ -1,4 +1,4 @@
-# The next version of the wiki, for the canary in docs/guides/gateways.md.
+# The next version of the wiki, for the canary in docs/guides/gateway-canary.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: wiki-next}

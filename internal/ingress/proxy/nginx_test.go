@@ -123,7 +123,7 @@ type nginxCase struct {
 	request string
 	host    string // without .test; plain by default
 	answer  string // 200 by default
-	// manual is set if the proxies differ. It is a part of the line in docs/guides/ingress.md that says so.
+	// manual is set if the proxies differ. It is a part of the line in docs/reference/ingress.md that says so.
 	manual string
 }
 
@@ -384,7 +384,7 @@ func startNginx(t *testing.T, backend string) string {
 // TestSameAsNginx sends odd but legal requests and answers through ingressd and through nginx. They must agree, unless
 // the manual names the difference.
 func TestSameAsNginx(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/guides/ingress.md")
+	page, err := os.ReadFile("../../../docs/reference/ingress.md")
 	check(t, err)
 	manual := strings.Join(strings.Fields(string(page)), " ")
 	c := newCluster(t)
@@ -400,7 +400,7 @@ func TestSameAsNginx(t *testing.T) {
 			case tt.manual != "" && diff == "":
 				t.Errorf("%.200q does not differ; remove %q from the case and the manual", tt.request, tt.manual)
 			case !strings.Contains(manual, tt.manual):
-				t.Errorf("docs/guides/ingress.md lacks %q (-nginx +ingressd):\n%s", tt.manual, diff)
+				t.Errorf("docs/reference/ingress.md lacks %q (-nginx +ingressd):\n%s", tt.manual, diff)
 			}
 		})
 	}

@@ -1,4 +1,4 @@
-# login.yaml
+# password.yaml
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata:
