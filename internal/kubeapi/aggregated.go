@@ -115,7 +115,7 @@ func (h *aggregator) forward(c *call, to webhook.Server) error {
 		ModifyResponse: refuseRedirect,
 		ErrorHandler:   func(_ http.ResponseWriter, _ *http.Request, err error) { c.reply.fail(unreached(err)) },
 	}
-	p.ServeHTTP(c.reply.w, c.r)
+	p.ServeHTTP(&endsWith{recorder: c.reply.w, ctx: c.r.Context()}, c.r)
 	return nil
 }
 

@@ -72,10 +72,7 @@ func (h *proxyHandler) serve(c *call) error {
 	transport := h.transport(c, b)
 	defer transport.CloseIdleConnections()
 	reads := c.r.Method == http.MethodGet || c.r.Method == http.MethodHead
-	switch {
-	case streaming.Requested(c.r):
-		return h.proxyUpgrade(c, at, transport)
-	case c.path.rest == "" && reads:
+	if c.path.rest == "" && reads && !streaming.Requested(c.r) {
 		to := c.r.URL.EscapedPath() + "/"
 		if q := c.r.URL.RawQuery; q != "" {
 			to += "?" + q
@@ -108,7 +105,7 @@ func (h *proxyHandler) transport(c *call, b api.Backend) *http.Transport {
 	}
 }
 
-// proxy forwards a request that is not an upgrade.
+// proxy forwards a request. After an upgrade it copies bytes in both directions.
 func (h *proxyHandler) proxy(c *call, at *url.URL, transport http.RoundTripper, noded bool) {
 	rewrite := &proxy.Transport{
 		Scheme: c.r.URL.Scheme, Host: c.r.URL.Host, PathPrepend: strings.TrimSuffix(c.r.URL.Path, c.path.rest),
@@ -141,7 +138,11 @@ func (h *proxyHandler) proxy(c *call, at *url.URL, transport http.RoundTripper, 
 		},
 		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, err error) { c.reply.fail(unreached(err)) },
 	}
-	p.ServeHTTP(c.reply.w, c.r)
+	if streaming.Requested(c.r) {
+		p.Transport = transport
+		p.ModifyResponse = acceptUpgrade
+	}
+	p.ServeHTTP(&endsWith{recorder: c.reply.w, ctx: c.r.Context()}, c.r)
 }
 
 // refuseRedirect returns an error for a redirect. Clients follow redirects with their credentials, and repeat the method
@@ -188,25 +189,17 @@ func unreached(err error) error {
 	return apierr.Unavailable("error trying to reach service: %w", err)
 }
 
-// proxyUpgrade forwards an upgrade request and then copies bytes in both
-// directions.
-func (h *proxyHandler) proxyUpgrade(c *call, at *url.URL, transport *http.Transport) error {
-	var failed error
-	if at.Path == "" {
-		at.Path = "/"
+// acceptUpgrade passes on the response to an upgrade request only if it switches protocols or reports an error.
+func acceptUpgrade(r *http.Response) error {
+	if r.StatusCode != http.StatusSwitchingProtocols && r.StatusCode < http.StatusBadRequest {
+		return apierr.Unavailable("error trying to reach service: invalid upgrade response: status code %d", r.StatusCode)
 	}
-	upgrader := proxy.NewUpgradeAwareHandler(at, transport, false, true, responder(func(err error) { failed = unreached(err) }))
-	r := c.r.Clone(c.r.Context())
-	dropCredentials(r.Header)
-	upgrader.ServeHTTP(&endsWith{recorder: c.reply.w, ctx: c.r.Context()}, r)
-	return c.reply.upgraded(failed)
+	if conn, ok := r.Body.(io.ReadWriteCloser); ok {
+		// Hide CloseWrite: a backend could otherwise keep the connection after the client has left.
+		r.Body = struct{ io.ReadWriteCloser }{conn}
+	}
+	return nil
 }
-
-// responder receives the errors of a proxy.
-type responder func(error)
-
-// Error implements proxy.ErrorResponder.
-func (f responder) Error(_ http.ResponseWriter, _ *http.Request, err error) { f(err) }
 
 // shortPages limits the rewriting of links to short pages: it hides the content
 // type of longer pages from the rewriting transport.

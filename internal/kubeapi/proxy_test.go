@@ -267,3 +267,37 @@ func TestProxyRedirects(t *testing.T) {
 		}
 	}
 }
+
+func TestProxyChecksResponsesToUpgrades(t *testing.T) {
+	const switches = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: x\r\n"
+	for _, tt := range []struct {
+		name, head string
+		want       int
+	}{
+		{"switch", switches + "Content-Type: text/html", 101},
+		{"long header", switches + "A: " + strings.Repeat("a", 2<<20), 503},
+		{"refusal", "HTTP/1.1 403 Forbidden\r\nContent-Length: 0", 403},
+		{"redirect", "HTTP/1.1 302 Found\r\nLocation: /there\r\nContent-Length: 0", 503},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				conn, _, err := http.NewResponseController(w).Hijack()
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				defer conn.Close()
+				fmt.Fprint(conn, tt.head+"\r\n\r\n")
+			}))
+			defer backend.Close()
+			b := &backends{address: backend.Listener.Addr().String(), asked: make(chan string, 100)}
+			c := start(t, options{config: func(cfg *kubeapi.Config) { cfg.Backends = b }})
+			client := c.http(t, c.admin)
+			client.Transport.(*http.Transport).ForceAttemptHTTP2 = false
+			got := c.doAs(t, client, "GET", "/api/v1/namespaces/demo/pods/web/proxy", "", "Connection: Upgrade", "Upgrade: x")
+			if got.StatusCode != tt.want {
+				t.Errorf("%d %.200s, want %d", got.StatusCode, got.text, tt.want)
+			}
+		})
+	}
+}
