@@ -7,6 +7,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"html"
 	"io"
 	"log"
 	"log/slog"
@@ -30,6 +31,8 @@ const (
 	// maxPage and maxUnpacked bound the pages whose links are rewritten, in bytes,
 	// before and after decompression. Longer pages are passed on unchanged.
 	maxPage, maxUnpacked = 2 << 20, 8 << 20
+	// maxPrefixes bounds the bytes that the prefixes of all links add to a page.
+	maxPrefixes = 16 << 20
 	// flushProxied is the longest delay before a backend's output is passed on.
 	flushProxied = 100 * time.Millisecond
 )
@@ -107,9 +110,10 @@ func (h *proxyHandler) transport(c *call, b api.Backend) *http.Transport {
 
 // proxy forwards a request. After an upgrade it copies bytes in both directions.
 func (h *proxyHandler) proxy(c *call, at *url.URL, transport http.RoundTripper, noded bool) {
+	prefix := url.URL{Scheme: c.r.URL.Scheme, Host: c.r.URL.Host, Path: strings.TrimSuffix(c.r.URL.Path, c.path.rest)}
 	rewrite := &proxy.Transport{
-		Scheme: c.r.URL.Scheme, Host: c.r.URL.Host, PathPrepend: strings.TrimSuffix(c.r.URL.Path, c.path.rest),
-		RoundTripper: shortPages{transport},
+		Scheme: prefix.Scheme, Host: prefix.Host, PathPrepend: prefix.Path,
+		RoundTripper: shortPages{next: transport, maxLinks: maxPrefixes / len(html.EscapeString(prefix.String()))},
 	}
 	p := &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
@@ -203,7 +207,10 @@ func acceptUpgrade(r *http.Response) error {
 
 // shortPages limits the rewriting of links to short pages: it hides the content
 // type of longer pages from the rewriting transport.
-type shortPages struct{ next http.RoundTripper }
+type shortPages struct {
+	next     http.RoundTripper
+	maxLinks int
+}
 
 // pageType is the header that temporarily holds the content type of a long page.
 const pageType = "X-Wherry-Page-Type"
@@ -224,28 +231,30 @@ func (s shortPages) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, errors.Join(err, resp.Body.Close())
 	}
 	resp.Body = joined{io.MultiReader(bytes.NewReader(start), resp.Body), resp.Body}
-	if len(start) > maxPage || !unpacks(resp.Header.Get("Content-Encoding"), start) {
+	if len(start) > maxPage || !s.staysShort(resp.Header.Get("Content-Encoding"), start) {
 		resp.Header.Set(pageType, resp.Header.Get("Content-Type"))
 		resp.Header.Del("Content-Type")
 	}
 	return resp, nil
 }
 
-// unpacks reports whether a page can be decompressed and does not exceed
-// maxUnpacked.
-func unpacks(encoding string, page []byte) bool {
+// staysShort reports whether a page can be decompressed and exceeds neither maxUnpacked nor maxLinks.
+func (s shortPages) staysShort(encoding string, page []byte) bool {
 	switch encoding {
 	case "":
-		return true
 	case "gzip":
 		z, err := gzip.NewReader(bytes.NewReader(page))
 		if err != nil {
 			return false
 		}
-		n, err := io.Copy(io.Discard, io.LimitReader(z, maxUnpacked+1))
-		return err == nil && n <= maxUnpacked
+		page, err = io.ReadAll(io.LimitReader(z, maxUnpacked+1))
+		if err != nil || len(page) > maxUnpacked {
+			return false
+		}
+	default:
+		return false
 	}
-	return false
+	return bytes.Count(page, []byte("=")) <= s.maxLinks // every link is the value of an attribute
 }
 
 // longPage restores the content type of a long page.

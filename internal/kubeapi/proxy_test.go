@@ -301,3 +301,19 @@ func TestProxyChecksResponsesToUpgrades(t *testing.T) {
 		})
 	}
 }
+
+func TestProxyDoesNotMultiplyAPageByItsURL(t *testing.T) {
+	page := strings.Repeat("<a href=/>", 5000)
+	backend := httptest.NewServer(echo([]byte(page)))
+	defer backend.Close()
+	b := &backends{address: backend.Listener.Addr().String(), asked: make(chan string, 100)}
+	c := start(t, options{config: func(cfg *kubeapi.Config) { cfg.Backends = b }})
+	client := c.http(t, c.admin)
+	client.Transport.(*http.Transport).DisableCompression = false
+	for _, q := range []string{"", "?gzip"} {
+		got := c.doAs(t, client, "GET", "/api/v1/namespaces/demo/pods/web:"+strings.Repeat("0", 4000)+"80/proxy/page"+q, "")
+		if got.text != page {
+			t.Errorf("page%s: status %d with %d bytes, want the page's %d bytes", q, got.StatusCode, len(got.text), len(page))
+		}
+	}
+}
