@@ -24,11 +24,11 @@ func (s *Server) record(c *call) {
 		User: c.user, Received: c.began, Path: c.r.URL.Path,
 		WithoutRole: s.cfg.HasRole != nil && !s.cfg.HasRole(c.user),
 	}
-	if c.path.resource {
-		in.Target = &c.path.Target
-		connects := c.path.longRunning() && c.path.verb != "watch" // streams and proxies are recorded with their method
-		if c.path.verb != "" && !connects {
-			in.Verb = c.path.verb
+	if p := c.subresource(); p.resource {
+		in.Target = &p.Target
+		connects := p.longRunning() && p.verb != "watch" // streams and proxies are recorded with their method
+		if p.verb != "" && !connects {
+			in.Verb = p.verb
 		} else if in.Verb == "post" {
 			in.Verb = "create"
 		}

@@ -181,3 +181,12 @@ func TestRequestsWithoutARoleLeaveSmallEvents(t *testing.T) {
 		}
 	}
 }
+
+func TestAuditOfPathsBelowASubresource(t *testing.T) {
+	log := &auditLog{}
+	c := start(t, options{config: func(cfg *kubeapi.Config) {
+		cfg.Audit = audit.New(log, audit.AllMetadata(), slog.New(slog.DiscardHandler))
+	}})
+	c.do(t, "PUT", "/apis/wardle.example.com/v1/namespaces/demo/flunders/a/port/80", "")
+	log.has(t, `"verb":"update"`, `"resource":"flunders"`, `"namespace":"demo"`, `"name":"a"`, `"subresource":"port"`)
+}
