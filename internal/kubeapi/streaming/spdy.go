@@ -184,8 +184,10 @@ func await(ctx context.Context, incoming <-chan opened, want map[string]bool) (m
 // readSizes reads terminal sizes until the stream ends.
 func readSizes(r io.Reader, c sizes) {
 	defer close(c)
-	d := json.NewDecoder(r)
+	limited := &io.LimitedReader{R: r}
+	d := json.NewDecoder(limited)
 	for {
+		limited.N = maxResize // the decoder buffers a whole value
 		var size api.TerminalSize
 		if err := d.Decode(&size); err != nil {
 			return
