@@ -41,7 +41,10 @@ func Object(w io.Writer, f Form, obj runtime.Object) error {
 	case api.MediaProtobuf:
 		b, err = api.EncodeProtobuf(obj)
 	case api.MediaYAML:
-		b, err = api.EncodeYAML(obj)
+		b, err = api.EncodeJSON(obj)
+		if err == nil && !tooDeep(b) {
+			b, err = api.EncodeYAML(obj)
+		}
 	default:
 		b, err = api.EncodeJSON(obj)
 		if err == nil && f.Pretty {
@@ -134,6 +137,9 @@ func (f Form) meta(as As) metav1.TypeMeta {
 }
 
 func indent(b []byte) ([]byte, error) {
+	if tooDeep(b) {
+		return b, nil
+	}
 	var out bytes.Buffer
 	if err := json.Indent(&out, b, "", "  "); err != nil {
 		return nil, err
@@ -141,4 +147,9 @@ func indent(b []byte) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-func toYAML(b []byte) ([]byte, error) { return yaml.JSONToYAML(b) }
+func toYAML(b []byte) ([]byte, error) {
+	if tooDeep(b) {
+		return b, nil
+	}
+	return yaml.JSONToYAML(b)
+}
