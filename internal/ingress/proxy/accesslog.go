@@ -97,7 +97,7 @@ func (s *stream) appendLine(b []byte) []byte {
 	b = appendStart(b, s.start, s.client)
 	b = appendField(b, " host=", s.name)
 	b = appendField(b, " port=", s.port.number)
-	b = appendField(b, " protocol=", string(s.listener.Protocol))
+	b = appendField(b, " protocol=", string(s.protocol))
 	b = strconv.AppendInt(append(b, " received="...), s.received, 10)
 	b = strconv.AppendInt(append(b, " bytes="...), s.sent, 10)
 	b = strconv.AppendInt(append(b, " ms="...), time.Since(s.start).Milliseconds(), 10)
@@ -118,7 +118,7 @@ func appendStart(b []byte, start time.Time, client netip.Addr) []byte {
 }
 
 // appendRoute accepts a nil port and a nil route.
-func appendRoute(b []byte, p *port, r *route) []byte {
+func appendRoute(b []byte, p *portInfo, r *route) []byte {
 	if p != nil {
 		b = appendField(b, " gateway=", p.gateway)
 	}

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/routing"
@@ -65,9 +66,9 @@ func dialAuthServer(ctx context.Context, address string, dial func(string) (net.
 }
 
 // reach keeps a connection out of the cluster's networks, except for the addresses of one Service, and out of the
-// Gateways of a table. Its zero value allows everything.
+// Gateways of the current table. Its zero value allows everything.
 type reach struct {
-	table   *table
+	table   *atomic.Pointer[table]
 	exempt  *routing.Source // see checkGateways
 	cluster []netip.Prefix
 	service []netip.Addr
@@ -87,7 +88,7 @@ func (r reach) check(address string) error {
 	if err != nil {
 		return err
 	}
-	return r.table.checkGateways(to, r.exempt)
+	return r.table.Load().checkGateways(to, r.exempt)
 }
 
 // authenticator applies a route's basic and external authentication to a request. Its checks report whether the request goes on;
@@ -164,9 +165,10 @@ func (a *authenticator) authResponse() (*http.Response, error) {
 	}
 	var own routing.Source // the server may be behind the same Gateway
 	if a.sel.gateway != nil {
-		own = a.sel.gateway.Gateway
+		own = a.sel.gateway.id.gateway
 	}
-	allowed := reach{table: a.sel.table, exempt: &own, cluster: a.sel.table.cluster, service: a.sel.route.ExternalAuth.Addresses}
+	cluster := a.proxy.table.Load().cluster
+	allowed := reach{table: &a.proxy.table, exempt: &own, cluster: cluster, service: a.sel.route.ExternalAuth.Addresses}
 	ctx, cancel := context.WithTimeout(context.WithValue(a.req.in.Context(), reachKey{}, allowed), a.proxy.wait.auth)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, cmp.Or(a.sel.route.ExternalAuth.Method, http.MethodGet), target, nil)
@@ -178,7 +180,7 @@ func (a *authenticator) authResponse() (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	res, err := sendBy(transport, req)
+	res, err := transport.RoundTrip(withDialContext(req))
 	if err != nil {
 		return nil, err
 	}

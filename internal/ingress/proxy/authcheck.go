@@ -50,8 +50,8 @@ func (a *authenticator) checkResponse() (*http.Response, []byte, error) {
 	if a.req.in.Header.Get("X-Sent-From") == sentFrom {
 		return nil, nil, errAuthLoop
 	}
-	b := a.sel.table.backends[check.Backend]
-	method, err := a.sel.table.connectMethodFor(b, a.sel.gateway, routing.HTTP, check.Verify)
+	b := a.sel.backend(check.Backend)
+	method, err := connectMethodFor(b, a.sel.gateway, routing.HTTP, check.Verify)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -32,8 +32,8 @@ func newCanary(spec *routing.Canary) *canary {
 
 // choosesCanary reports whether the request goes to the route's canary.
 func (s *selection) choosesCanary() bool {
-	c := s.route.canary
-	if c == nil || !s.site.admits(c.Source) {
+	c := s.canary
+	if c == nil {
 		return false
 	}
 	if !c.IgnoreAffinity {
@@ -99,7 +99,7 @@ func (s *selection) affinity(target routing.Target) string {
 	if target.Affinity == nil {
 		return ""
 	}
-	b := s.table.backends[target.Backend]
+	b := s.backend(target.Backend)
 	if b == nil {
 		return ""
 	}

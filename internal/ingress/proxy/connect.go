@@ -26,7 +26,7 @@ type connectMethod struct {
 }
 
 // connectMethodFor returns how to connect to the endpoints of a backend. from is nil for the ports of the Ingresses.
-func (t *table) connectMethodFor(b *backend, from *port, protocol routing.Protocol, verified bool) (connectMethod, error) {
+func connectMethodFor(b *backend, from *portInfo, protocol routing.Protocol, verified bool) (connectMethod, error) {
 	m := connectMethod{protocol: protocol}
 	switch {
 	case !slices.Contains(protocols[:], protocol):
@@ -45,8 +45,8 @@ func (t *table) connectMethodFor(b *backend, from *port, protocol routing.Protoc
 		m.protocol = routing.GRPCS
 	}
 	if from != nil {
-		m.keyPair = from.BackendKeyPair
-		m.version = t.config.KeyPairs[m.keyPair]
+		m.keyPair = from.keyPair
+		m.version = from.version
 	}
 	return m, nil
 }
@@ -133,7 +133,7 @@ func (p *Proxy) send(r *http.Request, b *backend, m connectMethod) (res *http.Re
 				return err
 			}
 		}
-		res, err = sendBy(transport, attempt) //nolint:bodyclose // the caller closes it
+		res, err = transport.RoundTrip(attempt) //nolint:bodyclose // the caller closes it
 		return err
 	})
 	return res, err
@@ -141,7 +141,7 @@ func (p *Proxy) send(r *http.Request, b *backend, m connectMethod) (res *http.Re
 
 // addressed returns a copy of a request for an endpoint. A transport may still read the request of a failed attempt.
 func addressed(r *http.Request, e *endpoint, m connectMethod) *http.Request {
-	attempt := *r
+	attempt := withDialContext(r)
 	target := *r.URL
 	attempt.URL = &target
 	target.Host = e.address
@@ -149,5 +149,5 @@ func addressed(r *http.Request, e *endpoint, m connectMethod) *http.Request {
 	if isTLS(m.protocol) {
 		target.Scheme = "https"
 	}
-	return &attempt
+	return attempt
 }

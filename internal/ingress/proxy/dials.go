@@ -16,9 +16,9 @@ type dialFunc = func(ctx context.Context, network, address string) (net.Conn, er
 // requestContextKey is the key under which a dial finds the context of its request.
 type requestContextKey struct{}
 
-// sendBy sends a request by a transport from newTransport.
-func sendBy(t *http.Transport, r *http.Request) (*http.Response, error) {
-	return t.RoundTrip(r.WithContext(context.WithValue(r.Context(), requestContextKey{}, r.Context())))
+// withDialContext returns a copy of a request for a transport from newTransport.
+func withDialContext(r *http.Request) *http.Request {
+	return r.WithContext(context.WithValue(r.Context(), requestContextKey{}, r.Context()))
 }
 
 // limitDetached makes the dials beyond maxDetachedDials end with their request.

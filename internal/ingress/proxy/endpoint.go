@@ -166,7 +166,7 @@ func (p *Proxy) transportTo(e *endpoint, m connectMethod, config *tls.Config) *h
 // connectTo takes the result of clientConfig, and records whether the endpoint is reachable.
 func (p *Proxy) connectTo(ctx context.Context, e *endpoint, m connectMethod, config *tls.Config) (net.Conn, error) {
 	if e.external {
-		ctx = context.WithValue(ctx, reachKey{}, reach{table: p.table.Load()})
+		ctx = context.WithValue(ctx, reachKey{}, reach{table: &p.table})
 	}
 	conn, err := p.connect(ctx, e.destination, m.protocol, config)
 	if err != nil {

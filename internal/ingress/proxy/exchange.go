@@ -64,21 +64,26 @@ func (x *exchange) findRoute(socket *portID) bool {
 	if unmerged, ok := urlpath.Unmerged(x.req.rawPath()); ok && preserves(unmerged, x.sel.route, x.sel.routeOf) {
 		x.req.path = unmerged
 	}
+	if x.sel.onListener {
+		x.sel.chooseShare()
+	}
+	x.sel.releaseTable()
 	return true
 }
 
 // findListener sets the port and the listener of a request that came through a Gateway's socket. The listener stays nil if
 // the Ingresses take the request.
 func (x *exchange) findListener(id portID) bool {
-	x.sel.gateway = x.sel.table.port(id)
-	if x.sel.gateway == nil {
+	x.sel.port = x.sel.table.port(id)
+	if x.sel.port == nil {
 		return x.res.dismiss("the port no longer belongs to the Gateway")
 	}
-	l, ingresses := x.sel.table.owner(x.sel.gateway, x.req.host)
+	x.sel.gateway = x.sel.port.portInfo
+	l, ingresses := x.sel.table.owner(x.sel.port, x.req.host)
 	protocol := routing.ListenerHTTP
 	if id.kind == tlsPort {
 		protocol = routing.ListenerHTTPS
-		if validation, _ := server.Tag(x.req.in).(*routing.ClientValidation); validation != x.sel.gateway.validation {
+		if validation, _ := server.Tag(x.req.in).(*routing.ClientValidation); validation != x.sel.port.validation {
 			return x.res.dismiss("the validation of client certificates has changed")
 		}
 	}
@@ -91,6 +96,7 @@ func (x *exchange) findListener(id portID) bool {
 		return x.res.refuse(http.StatusMisdirectedRequest, errors.New("the connection was made for another listener"))
 	}
 	x.sel.listener = l
+	x.sel.onListener = l != nil
 	return true
 }
 
@@ -101,9 +107,6 @@ var errClientAddress = errors.New("the client's address is not allowed")
 // admit applies the route's steps that precede forwarding, in the order that routing.Route gives.
 func (x *exchange) admit() bool {
 	r := x.sel.route
-	if x.sel.listener != nil {
-		x.sel.chooseShare()
-	}
 	switch {
 	case r.unavailable != "":
 		return x.res.refuse(http.StatusServiceUnavailable, errors.New(r.unavailable))
@@ -121,7 +124,7 @@ func (x *exchange) admit() bool {
 		return false
 	case r.BasicAuth != nil && !x.auth.checkPassword(), r.ExternalAuth != nil && !x.auth.askAuthServer():
 		return false
-	case x.sel.listener != nil && !x.admitShare():
+	case x.sel.onListener && !x.admitShare():
 		return false
 	case r.Redirect != nil:
 		location, err := x.sel.redirectURL()

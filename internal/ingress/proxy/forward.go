@@ -71,7 +71,7 @@ func (f *forwarder) forward() {
 		defer f.timeouts.stop()
 		in = in.WithContext(ctx)
 	}
-	if f.sel.listener != nil {
+	if f.sel.onListener {
 		if limits := f.sel.route.Limits; limits != nil && limits.Request > 0 {
 			in, f.requestDeadline = f.upload.withDeadline(in, limits.Request-time.Since(f.req.start), errRequestTimeout)
 		}
@@ -126,7 +126,7 @@ func (f *forwarder) prepare(out *http.Request, target *url.URL) {
 
 // RoundTrip tries endpoints until one answers.
 func (f *forwarder) RoundTrip(out *http.Request) (*http.Response, error) {
-	if f.sel.listener != nil {
+	if f.sel.onListener {
 		if err := f.beginRecording(out); err != nil {
 			return nil, err
 		}
@@ -151,7 +151,7 @@ func (f *forwarder) RoundTrip(out *http.Request) (*http.Response, error) {
 		tried = append(tried, f.endpoint)
 
 		attempt, body, progress := f.newAttempt(out, method)
-		res, err := sendBy(transport, attempt)
+		res, err := transport.RoundTrip(attempt)
 		if err != nil && errors.Is(context.Cause(attempt.Context()), errAttemptTimeout) {
 			err = errAttemptTimeout
 		}
@@ -188,9 +188,9 @@ func (f *forwarder) chooseEndpoint(tried []*endpoint) (connectMethod, error) {
 	key := f.sel.target().Backend
 	b := f.proxy.table.Load().backends[key]
 	if b == nil {
-		b = f.sel.table.backends[key]
+		b = f.sel.backend(key)
 	}
-	method, err := f.sel.table.connectMethodFor(b, f.sel.gateway, f.sel.protocol(), f.sel.share != nil && f.sel.share.Verify)
+	method, err := connectMethodFor(b, f.sel.gateway, f.sel.protocol(), f.sel.share != nil && f.sel.share.Verify)
 	if err == nil {
 		f.backend = b
 		f.endpoint = b.pick(f.sel.pinnedEndpoint(b), tried)
@@ -200,7 +200,11 @@ func (f *forwarder) chooseEndpoint(tried []*endpoint) (connectMethod, error) {
 
 // newAttempt returns the request to the endpoint. body is nil unless the request reads from the client.
 func (f *forwarder) newAttempt(out *http.Request, m connectMethod) (attempt *http.Request, body *requestBody, progress *sendProgress) {
-	attempt = addressed(out, f.endpoint, m)
+	if limits := f.sel.route.Limits; limits != nil && limits.Attempt > 0 {
+		f.attemptDeadline.end()
+		out, f.attemptDeadline = f.upload.withDeadline(out, limits.Attempt, errAttemptTimeout)
+	}
+	attempt = addressed(out, f.endpoint, m) // after the deadline, which the dial must see
 	if data, complete := f.upload.recording.body(); complete {
 		attempt.Body = io.NopCloser(bytes.NewReader(data))
 	} else if out.Body != nil {
@@ -209,10 +213,6 @@ func (f *forwarder) newAttempt(out *http.Request, m connectMethod) (attempt *htt
 	}
 	if body == nil && !isSafe(out.Method) {
 		attempt, progress = traceSend(attempt)
-	}
-	if limits := f.sel.route.Limits; limits != nil && limits.Attempt > 0 {
-		f.attemptDeadline.end()
-		attempt, f.attemptDeadline = f.upload.withDeadline(attempt, limits.Attempt, errAttemptTimeout)
 	}
 	return attempt, body, progress
 }

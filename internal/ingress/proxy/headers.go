@@ -58,7 +58,7 @@ func (s *selection) setForwarding(h http.Header, passOn bool) {
 		}
 	}
 	port := cmp.Or(s.req.port, defaultPort(s.req.scheme))
-	if s.listener != nil {
+	if s.onListener {
 		port = s.listenerPort()
 	}
 	client, _, _ := strings.Cut(s.req.forwardedFor, ",")

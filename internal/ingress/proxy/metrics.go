@@ -60,7 +60,7 @@ func (m *routeMetrics) observe(x *exchange, took time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	label := strconv.FormatBool(x.sel.toCanary)
-	if x.sel.listener != nil {
+	if x.sel.onListener {
 		label = x.sel.target().Backend
 	}
 	c := m.countsLocked(label)

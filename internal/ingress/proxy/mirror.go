@@ -86,8 +86,8 @@ func (f *forwarder) mirrorTo(chosen []routing.Mirror, out *http.Request) func(bo
 			r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
 		}
 		for _, m := range chosen {
-			b := f.sel.table.backends[m.Backend]
-			method, err := f.sel.table.connectMethodFor(b, f.sel.gateway, m.Protocol, m.Verify)
+			b := f.sel.backend(m.Backend)
+			method, err := connectMethodFor(b, f.sel.gateway, m.Protocol, m.Verify)
 			if err != nil {
 				p.mirrors.dropped.Add(1)
 				continue

@@ -30,11 +30,19 @@ type portID struct {
 // port is a routing.Port, prepared for connections and requests.
 type port struct {
 	*routing.Port
-	id        portID
-	gateway   string // NAMESPACE/NAME
-	number    string
+	*portInfo
 	listeners byName[listener]
 	*sessions
+}
+
+// portInfo is the part of a port that open requests and streams hold. It leads to no listener or host.
+type portInfo struct {
+	id                 portID
+	gateway            string // NAMESPACE/NAME
+	number             string
+	redirectsIngresses bool
+	keyPair            string // as in connectMethod
+	version            *routing.KeyPair
 }
 
 // sessions is the part of a port that survives changes of its routes.
@@ -52,12 +60,17 @@ type listener struct {
 }
 
 // newPort returns a port without hosts. old may be nil.
-func newPort(podPort uint16, spec *routing.Port, old *port) *port {
+func newPort(podPort uint16, spec *routing.Port, backendKeyPair *routing.KeyPair, old *port) *port {
 	p := &port{
-		Port:      spec,
-		id:        portID{podPort, spec.Gateway, kindOf(spec)},
-		gateway:   spec.Gateway.Namespace + "/" + spec.Gateway.Name,
-		number:    strconv.Itoa(int(spec.Number)),
+		Port: spec,
+		portInfo: &portInfo{
+			id:                 portID{podPort, spec.Gateway, kindOf(spec)},
+			gateway:            spec.Gateway.Namespace + "/" + spec.Gateway.Name,
+			number:             strconv.Itoa(int(spec.Number)),
+			redirectsIngresses: spec.RedirectIngresses,
+			keyPair:            spec.BackendKeyPair,
+			version:            backendKeyPair,
+		},
 		listeners: byName[listener]{},
 		sessions:  &sessions{validation: spec.ClientValidation},
 	}

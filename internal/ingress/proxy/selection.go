@@ -10,20 +10,69 @@ import (
 
 // selection is what the table has for a request: its listener, its route, and the route's backend and filters.
 type selection struct {
-	table *table
-	req   *request
-	key   []byte // see Config.Key
-	intN  func(int) int
+	req  *request
+	key  []byte // see Config.Key
+	intN func(int) int
 
-	gateway  *port     // nil on the ports of the Ingresses
+	// These lead to other routes, and are zero after releaseTable.
+	table    *table
+	port     *port     // nil on the ports of the Ingresses
 	listener *listener // nil for an Ingress
 	site     site
-	route    *route
+
+	gateway      *portInfo // nil on the ports of the Ingresses
+	onListener   bool
+	route        *route
+	canary       *canary    // the route's, if the site admits it
+	backends     []*backend // all that the request may need after releaseTable
+	backendSlots [2]*backend
 
 	share       *routing.WeightedBackend
 	filters     []*routing.Filters // of the route, then of share
 	filterSlots [2]*routing.Filters
 	toCanary    bool
+}
+
+// releaseTable takes from the table what the chosen route and share need. A request may stay open for days, and each
+// could otherwise hold another version of the whole table in memory.
+func (s *selection) releaseTable() {
+	s.backends = s.backendSlots[:0]
+	s.retainBackend(s.target().Backend)
+	if c := s.route.canary; c != nil && s.site.admits(c.Source) {
+		s.canary = c
+		s.retainBackend(c.Backend)
+	}
+	if auth := s.route.ExternalAuth; auth != nil && auth.Check != nil {
+		s.retainBackend(auth.Check.Backend)
+	}
+	for _, f := range s.filters {
+		for _, m := range f.Mirrors {
+			s.retainBackend(m.Backend)
+		}
+	}
+	s.table = nil
+	s.port = nil
+	s.listener = nil
+	s.site = site{}
+}
+
+func (s *selection) retainBackend(key string) {
+	if b := s.table.backends[key]; b != nil {
+		s.backends = append(s.backends, b)
+	}
+}
+
+// backend returns a backend of the route as it was when the request began, or nil.
+func (s *selection) backend(key string) *backend {
+	if s.table != nil {
+		return s.table.backends[key]
+	}
+	for _, b := range s.backends {
+		if b.key == key {
+			return b
+		}
+	}
+	return nil
 }
 
 func (s *selection) routeOf(path urlpath.Path) (*route, error) {
@@ -36,10 +85,10 @@ func (s *selection) routeOf(path urlpath.Path) (*route, error) {
 
 // classPrefix returns the start of the keys of the Ingresses' hosts that the request can reach.
 func (s *selection) classPrefix() string {
-	if s.gateway == nil {
+	if s.port == nil {
 		return ""
 	}
-	return s.gateway.ClassPrefix
+	return s.port.ClassPrefix
 }
 
 // isMisdirected lets HTTP/1 ask for another host than TLS did: browsers never do that, but proxies in front of us may.
@@ -58,13 +107,13 @@ func (s *selection) fitsServerName(l *listener) bool {
 	if l == nil && s.req.in.ProtoMajor == 1 { // the Ingresses let HTTP/1 ask for another host; see isMisdirected
 		return true
 	}
-	other, _ := s.table.owner(s.gateway, name)
+	other, _ := s.table.owner(s.port, name)
 	return other == l
 }
 
 // redirectsToHTTPS reports whether the request must be repeated over HTTPS.
 func (s *selection) redirectsToHTTPS() bool {
-	if s.listener == nil && s.gateway != nil && s.gateway.RedirectIngresses {
+	if !s.onListener && s.gateway != nil && s.gateway.redirectsIngresses {
 		// The client has shown no certificate, so even a challenge must not reach the application.
 		forSolver := s.req.isChallenge() && s.route.path == s.req.path.Decoded
 		return !forSolver

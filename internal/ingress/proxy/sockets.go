@@ -118,8 +118,7 @@ func (p *Proxy) admit(ctx context.Context, c net.Conn, id portID) *server.Sessio
 	case l.Protocol == routing.ListenerHTTPS:
 		spec = l.Listener
 	case l.Protocol == routing.ListenerTLS || l.Protocol == routing.ListenerPassthrough || l.Protocol == routing.ListenerTCP:
-		s := &stream{proxy: p, table: t, port: port, listener: l, name: name, start: time.Now()}
-		s.serve(ctx, c)
+		p.newStream(t, port, l, name, parseAddress(c.RemoteAddr().String())).serve(ctx, c)
 		return nil
 	default:
 		return nil

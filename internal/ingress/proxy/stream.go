@@ -14,27 +14,47 @@ import (
 
 const handshakeTimeout = 10 * time.Second
 
-// stream is a connection whose bytes are forwarded.
+// stream is a connection whose bytes are forwarded. Like a request, it must not hold the table; see releaseTable.
 type stream struct {
 	proxy    *Proxy
-	table    *table
-	port     *port
-	listener *listener
-	name     string // from the ClientHello
+	port     *portInfo
+	protocol routing.ListenerProtocol
+	config   *tls.Config // nil unless the listener ends TLS
+	name     string      // from the ClientHello
 	start    time.Time
 
 	client         netip.Addr
 	route          *route
 	backend        string
+	target         *backend
+	share          *routing.WeightedBackend
 	endpoint       *endpoint
 	connected      bool
 	received, sent int64
 	err            error
 }
 
+// newStream chooses the route and the backend. If the stream is refused, its err is set.
+func (p *Proxy) newStream(t *table, from *port, l *listener, name string, client netip.Addr) *stream {
+	s := &stream{proxy: p, port: from.portInfo, protocol: l.Protocol, name: name, start: time.Now(), client: client}
+	for h := range l.hostsOf(name) {
+		if len(h.routes) > 0 {
+			s.route = h.routes[0]
+			break
+		}
+	}
+	if l.Protocol == routing.ListenerTLS {
+		s.config = p.serverConfig(from, l.Listener)
+	}
+	s.share, s.err = s.admit()
+	s.target = t.backends[s.backend]
+	return s
+}
+
 func (s *stream) serve(ctx context.Context, c net.Conn) {
-	s.client = parseAddress(c.RemoteAddr().String())
-	s.err = s.forward(ctx, c)
+	if s.err == nil {
+		s.err = s.forward(ctx, c)
+	}
 	if s.route != nil {
 		s.route.metrics.observeStream(s)
 	}
@@ -44,18 +64,8 @@ func (s *stream) serve(ctx context.Context, c net.Conn) {
 }
 
 func (s *stream) forward(ctx context.Context, c net.Conn) error {
-	for h := range s.listener.hostsOf(s.name) {
-		if len(h.routes) > 0 {
-			s.route = h.routes[0]
-			break
-		}
-	}
-	to, err := s.admit()
-	if err != nil {
-		return err
-	}
-	if s.listener.Protocol == routing.ListenerTLS {
-		secure := tls.Server(c, s.proxy.serverConfig(s.port, s.listener.Listener))
+	if s.config != nil {
+		secure := tls.Server(c, s.config)
 		handshake, cancel := context.WithTimeout(ctx, s.proxy.wait.handshake)
 		defer cancel()
 		if err := secure.HandshakeContext(handshake); err != nil {
@@ -63,7 +73,7 @@ func (s *stream) forward(ctx context.Context, c net.Conn) error {
 		}
 		c = secure
 	}
-	backend, err := s.connect(ctx, to)
+	backend, err := s.connect(ctx)
 	if err != nil {
 		return err
 	}
@@ -93,9 +103,8 @@ func (s *stream) admit() (*routing.WeightedBackend, error) {
 	return share, nil
 }
 
-func (s *stream) connect(ctx context.Context, to *routing.WeightedBackend) (conn net.Conn, err error) {
-	b := s.table.backends[to.Backend]
-	method, err := s.table.connectMethodFor(b, s.port, routing.HTTP, to.Verify)
+func (s *stream) connect(ctx context.Context) (conn net.Conn, err error) {
+	method, err := connectMethodFor(s.target, s.port, routing.HTTP, s.share.Verify)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +112,7 @@ func (s *stream) connect(ctx context.Context, to *routing.WeightedBackend) (conn
 	if err != nil {
 		return nil, err
 	}
-	err = b.try(func(e *endpoint) (err error) {
+	err = s.target.try(func(e *endpoint) (err error) {
 		s.endpoint = e
 		conn, err = s.proxy.connectTo(ctx, e, method, config)
 		return err

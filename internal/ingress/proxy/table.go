@@ -101,7 +101,7 @@ func (t *table) addHosts(old *table) {
 	}
 	places := map[string]place{} // by the start of the hosts' keys
 	for podPort, spec := range t.config.Ports {
-		p := newPort(podPort, spec, old.ports[podPort])
+		p := newPort(podPort, spec, t.config.KeyPairs[spec.BackendKeyPair], old.ports[podPort])
 		t.ports[podPort] = p
 		t.gateways[spec.Gateway] = true
 		if spec.ServesIngresses() {
