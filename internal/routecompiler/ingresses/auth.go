@@ -19,6 +19,7 @@ const shareAuth = wherry + "share-auth-with"
 // authResolver completes the authentication of routes by the Secrets and Services that their annotations name.
 type authResolver struct {
 	objects            Objects
+	index              *serviceIndex
 	secrets            secretReader
 	authFiles, authMap *memo.Table[passwords]
 	problems           *problemLog
@@ -85,11 +86,11 @@ func (a *authResolver) addAuthService(in *ingress, r *routing.Route) int {
 	}
 	if svc.Spec.ClusterIP == corev1.ClusterIPNone { // the name leads straight to the pods
 		a.connections.add(in, svc, corev1.ServicePort{Port: int32(in.authPort)})
-	} else if port, found := servicePort(svc, networkingv1.ServiceBackendPort{Number: int32(in.authPort)}); found {
+	} else if port, found := a.index.port(svc, networkingv1.ServiceBackendPort{Number: int32(in.authPort)}); found {
 		a.connections.add(in, svc, port)
 	}
 	auth := *r.ExternalAuth
-	auth.Addresses = addressesOf(a.objects, svc)
+	auth.Addresses = a.index.addresses(svc)
 	r.ExternalAuth = &auth
 	return len(auth.Addresses) * endpointSize
 }

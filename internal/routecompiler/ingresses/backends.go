@@ -42,6 +42,7 @@ type backendSet struct {
 	objects       Objects
 	externalNames bool // the setting ingress-external-names
 	services      *memo.Table[*serviceOptions]
+	index         *serviceIndex
 	budget        *budget
 	problems      *problemLog
 	connections   *connectionSet
@@ -68,13 +69,14 @@ func (s *backendSet) find(ref backendRef) backend {
 
 func (s *backendSet) resolve(ref backendRef) backend {
 	svc := findService(s.objects, ref.namespace, ref.Name)
-	port, found := servicePort(svc, ref.Port)
+	port, found := s.index.port(svc, ref.Port)
 	portName := ref.Port.Name
 	if port.Port != 0 {
 		portName = strconv.Itoa(int(port.Port))
 	}
 	key := ref.namespace + "/" + ref.Name + ":" + portName
 	var list []string
+	var source sizedSlices
 	external := svc != nil && svc.Spec.Type == corev1.ServiceTypeExternalName
 	switch {
 	case s.byKey[key] != nil:
@@ -88,54 +90,60 @@ func (s *backendSet) resolve(ref backendRef) backend {
 		number := cmp.Or(port.TargetPort.IntVal, port.Port)
 		list = []string{net.JoinHostPort(svc.Spec.ExternalName, strconv.Itoa(int(number)))}
 	case hasAllPorts(svc) && port.Port != 0:
-		list = endpoints(svc, "", withPort(s.objects.Slices(ref.namespace, ref.Name), port.Port))
+		source = s.index.slicesOf(svc)
 	case hasAllPorts(svc):
 		return backend{key: key, fault: "the Service " + ref.Name + " has no names for its ports", remedy: "name the port by its number"}
 	case !found:
 		return backend{key: key, fault: fmt.Sprintf("the Service %s has no TCP port %s", ref.Name, portName),
 			remedy: "name a port of the Service, not of its pods"}
 	default:
-		list = endpoints(svc, port.Name, s.objects.Slices(ref.namespace, ref.Name))
+		source = s.index.slicesOf(svc)
 	}
-	if !s.budget.reserve(ref.from, backendSize+len(list)*endpointSize) {
+	if !s.budget.reserve(ref.from, backendSize+len(list)*endpointSize+source.size) {
 		return backend{key: key, fault: "the Service " + ref.Name + " is not used: " + tooLarge, remedy: "remove some"}
+	}
+	if !external {
+		list = endpoints(svc, port, source.all)
 	}
 	s.byKey[key] = &routing.Backend{Endpoints: list, External: external}
 	return backend{key: key, service: svc, port: port}
 }
 
-// servicePort returns a TCP port of a Service, which may be nil. If the port is missing, the result has only its number.
-func servicePort(svc *corev1.Service, want networkingv1.ServiceBackendPort) (corev1.ServicePort, bool) {
-	if svc != nil {
-		for _, p := range svc.Spec.Ports {
-			tcp := cmp.Or(p.Protocol, corev1.ProtocolTCP) == corev1.ProtocolTCP
-			hasName := want.Name != "" && p.Name == want.Name
-			wanted := hasName || p.Port == want.Number
-			if tcp && wanted {
-				return p, true
-			}
+// slicePort returns the number that a Service's port has at the endpoints of a slice.
+func slicePort(svc *corev1.Service, port corev1.ServicePort, s *discoveryv1.EndpointSlice) (number int32, found bool) {
+	if hasAllPorts(svc) {
+		return port.Port, true
+	}
+	for _, p := range s.Ports {
+		if p.Port != nil && valueOr(p.Name, "") == port.Name {
+			return *p.Port, true
 		}
 	}
-	return corev1.ServicePort{Port: want.Number}, false
+	return 0, false
 }
 
 // endpoints returns the endpoints of a Service's port. They are of one address family, so that each pod counts once: the
 // Service's first family, unless only the other has endpoints.
-func endpoints(svc *corev1.Service, port string, all []*discoveryv1.EndpointSlice) []string {
+func endpoints(svc *corev1.Service, port corev1.ServicePort, all []*discoveryv1.EndpointSlice) []string {
 	primary := discoveryv1.AddressTypeIPv4
 	if len(svc.Spec.IPFamilies) > 0 {
 		primary = discoveryv1.AddressType(svc.Spec.IPFamilies[0])
 	}
 	var ranks [4][]string // ready in the first and the other family, then terminating
 	for _, s := range all {
-		i := slices.IndexFunc(s.Ports, func(p discoveryv1.EndpointPort) bool { return p.Port != nil && valueOr(p.Name, "") == port })
-		if i < 0 || s.AddressType == discoveryv1.AddressTypeFQDN { // names would evade the setting ingress-external-names
+		number, found := slicePort(svc, port, s)
+		if !found || s.AddressType == discoveryv1.AddressTypeFQDN { // names would evade the setting ingress-external-names
 			continue
 		}
 		for j := range s.Endpoints {
 			e := &s.Endpoints[j]
 			rank := 0
-			if c := e.Conditions; !valueOr(c.Ready, true) {
+			c := e.Conditions
+			ready := valueOr(c.Ready, true)
+			if hasAllPorts(svc) { // it also publishes pods that are not ready
+				ready = valueOr(c.Serving, true) && !valueOr(c.Terminating, false)
+			}
+			if !ready {
 				rank = 2
 				if !valueOr(c.Serving, true) || !valueOr(c.Terminating, false) {
 					continue
@@ -148,7 +156,7 @@ func endpoints(svc *corev1.Service, port string, all []*discoveryv1.EndpointSlic
 				continue
 			}
 			if a, err := netip.ParseAddr(e.Addresses[0]); err == nil {
-				ranks[rank] = append(ranks[rank], netip.AddrPortFrom(a, uint16(*s.Ports[i].Port)).String())
+				ranks[rank] = append(ranks[rank], netip.AddrPortFrom(a, uint16(number)).String())
 			}
 		}
 	}

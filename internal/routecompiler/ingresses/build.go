@@ -54,7 +54,9 @@ func (c *Compiler) newBuild(in inputs, limit int) *build {
 	b.problems = problemLog{byIngress: map[*ingress]findings{}}
 	b.owners = hostOwners{budget: &b.budget, problems: &b.problems, hosts: make(map[string]*host, n)}
 	b.connections = connectionSet{objects: in.objects, known: make(map[Connection]bool, n)}
+	index := newServiceIndex(in.objects)
 	b.auth = authResolver{
+		index:       index,
 		objects:     in.objects,
 		secrets:     secrets,
 		authFiles:   &c.authFiles,
@@ -63,6 +65,7 @@ func (c *Compiler) newBuild(in inputs, limit int) *build {
 		connections: &b.connections,
 	}
 	b.backends = backendSet{
+		index:         index,
 		objects:       in.objects,
 		externalNames: in.settings.ExternalNames,
 		services:      &c.services,

@@ -16,31 +16,59 @@ func (b *ingressBuilder) addCanaries(list []*ingress) {
 	list = slices.DeleteFunc(list, func(in *ingress) bool { return in.invalidCanaryValue })
 	for _, in := range list {
 		own, size := b.auth.sharedRoute(in)
+		if !b.reserveCanary(in, len(in.rules)*(routeSize+size)) { // the work of covers grows with size
+			continue
+		}
 		for i := range in.rules {
 			r := &in.rules[i]
-			if main, ok := b.mainRoute(in, r); ok {
-				b.attach(in, own, size, main, &r.spec.Backend, location(r.host, r.path))
+			main, ok := b.mainRoute(in, r)
+			if !ok {
+				continue
+			}
+			if fits := b.attach(in, own, main, &r.spec.Backend, location(r.host, r.path)); !fits {
+				break
 			}
 		}
 	}
 	h := b.owners.hosts[routing.AnyHost]
-	for _, in := range list {
-		if in.Spec.DefaultBackend == nil {
-			continue
-		}
-		own, size := b.auth.sharedRoute(in)
-		found := false
-		for _, main := range append(slices.Clip(h.entries), h.fallback) {
-			if main.Route != nil && main.in.Namespace == in.Namespace {
-				found = true
-				b.attach(in, own, size, main, in.Spec.DefaultBackend, "spec.defaultBackend")
-			}
-		}
-		if !found {
-			b.problems.add(in, reasonCanary, "the canary's spec.defaultBackend gets no requests: the namespace has no route without a "+
-				"host; remove it")
+	withoutHost := map[string][]entry{} // by namespace
+	for _, main := range append(slices.Clip(h.entries), h.fallback) {
+		if main.Route != nil {
+			withoutHost[main.in.Namespace] = append(withoutHost[main.in.Namespace], main)
 		}
 	}
+	for _, in := range list {
+		if in.Spec.DefaultBackend != nil {
+			b.attachDefault(in, withoutHost[in.Namespace])
+		}
+	}
+}
+
+// attachDefault makes a canary's default backend the canary of routes.
+func (b *ingressBuilder) attachDefault(in *ingress, mains []entry) {
+	if len(mains) == 0 {
+		b.problems.add(in, reasonCanary, "the canary's spec.defaultBackend gets no requests: the namespace has no route without a "+
+			"host; remove it")
+		return
+	}
+	own, size := b.auth.sharedRoute(in)
+	if !b.reserveCanary(in, len(mains)*(routeSize+size)) {
+		return
+	}
+	for _, main := range mains {
+		if fits := b.attach(in, own, main, in.Spec.DefaultBackend, "spec.defaultBackend"); !fits {
+			return
+		}
+	}
+}
+
+// reserveCanary is budget.reserve, and gives the canary a problem if size does not fit.
+func (b *ingressBuilder) reserveCanary(in *ingress, size int) bool {
+	fits := b.budget.reserve(in.Namespace, size)
+	if !fits {
+		b.problems.add(in, reasonCanary, "paths of the canary get no requests: %s; remove some", tooLarge)
+	}
+	return fits
 }
 
 // pathKey is what a canary's rule and its main rule have in common.
@@ -78,17 +106,21 @@ func (b *ingressBuilder) mainRoute(in *ingress, r *rule) (entry, bool) {
 	return entry{}, false
 }
 
-// attach makes a backend the canary of a route. own has the protections that the canary's annotations ask for, and size is their size.
-func (b *ingressBuilder) attach(in *ingress, own *routing.Route, size int, main entry, ref *networkingv1.IngressBackend, where string) {
-	target := b.backends.backend(in.Namespace, ref)
+// attach makes a backend the canary of a route. own has the protections that the canary's annotations ask for.
+// It reports whether the namespace had room.
+func (b *ingressBuilder) attach(in *ingress, own *routing.Route, main entry, ref *networkingv1.IngressBackend, where string) bool {
 	c := in.canary
 	c.Source = in.route.Source
-	c.Backend = target.key
 	c.Affinity = in.affinityFor(main.Route)
 	c.IgnoreAffinity = c.IgnoreAffinity || main.in.canary.IgnoreAffinity
 	if main.Affinity != nil && !c.IgnoreAffinity {
 		c.Affinity = main.Affinity
 	}
+	if !b.reserveCanary(in, encodedSize(c.Affinity)) {
+		return false
+	}
+	target := b.backends.backend(in.Namespace, ref)
+	c.Backend = target.key
 	reason := reasonCanary
 	var fault, remedy string
 	switch {
@@ -101,9 +133,6 @@ func (b *ingressBuilder) attach(in *ingress, own *routing.Route, size int, main 
 	case own.Unavailable != "":
 		fault = own.Unavailable
 		remedy = "correct its authentication"
-	case !b.budget.reserve(in.Namespace, routeSize+size+encodedSize(c.Affinity)): // before covers, whose work grows with size
-		fault = tooLarge
-		remedy = "remove some"
 	case !covers(main.Route, own):
 		fault = "the main Ingress lacks its source ranges, authentication or forced HTTPS"
 		remedy = "set them on the main Ingress"
@@ -127,9 +156,10 @@ func (b *ingressBuilder) attach(in *ingress, own *routing.Route, size int, main 
 	}
 	if fault != "" {
 		b.problems.add(in, reason, "the canary for %q gets no requests: %s; %s", where, fault, remedy)
-		return
+		return true
 	}
 	main.Canary = &c
+	return true
 }
 
 // covers reports whether a route has every protection of a canary. Only the route's protections apply to requests.

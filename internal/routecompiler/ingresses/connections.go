@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
@@ -60,20 +59,6 @@ func findNamespace(objects Objects, name string) *corev1.Namespace {
 // hasAllPorts reports whether a Service is the name of a Compose service. It lists no port, because it stands for all ports.
 func hasAllPorts(svc *corev1.Service) bool {
 	return svc.Spec.ClusterIP == corev1.ClusterIPNone && len(svc.Spec.Ports) == 0 && svc.Spec.Selector[projects.ServiceLabel] != ""
-}
-
-// withPort returns the slices that a Service with all ports would have if it listed a port, and published only ready pods.
-func withPort(all []*discoveryv1.EndpointSlice, port int32) (out []*discoveryv1.EndpointSlice) {
-	for _, s := range all {
-		s = s.DeepCopy()
-		s.Ports = []discoveryv1.EndpointPort{{Port: &port}}
-		for i := range s.Endpoints {
-			c := &s.Endpoints[i].Conditions
-			c.Ready = new(valueOr(c.Serving, true) && !valueOr(c.Terminating, false))
-		}
-		out = append(out, s)
-	}
-	return out
 }
 
 // offeredToProject reports whether a Compose service offers the port in auth-url to other projects, and the Ingress belongs to a
