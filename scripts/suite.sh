@@ -262,7 +262,7 @@ suite_operators() {
 	WHERRY_OPERATORS=$cache/operators gotest 60m "${RUN:-$all}" ./e2e/suites
 }
 
-# The newer daemons get a level that exists only in tests: see docs/guides/upgrade.md.
+# The newer daemons get a level that exists only in tests: see docs/internals/upgrades.md.
 suite_upgrade() {
 	local old
 	$MAKE deps-test build BIN=.cache/newer MORE_LDFLAGS="-X $("$GO" list -m)/internal/base/level.testLevel=on"

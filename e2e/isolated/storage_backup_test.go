@@ -40,9 +40,9 @@ func TestBackups(t *testing.T) {
 	d.Sh(testbed.Client, write+"two; wherry backup now data-db-0; "+write+"three")
 
 	// The commands of the manual, with nothing but restic and the passphrase.
-	page, err := os.ReadFile("../../docs/guides/backup.md")
+	page, err := os.ReadFile("../../docs/reference/backups.md")
 	d.Check(err)
-	commands := regexp.MustCompile("(?s)## Without Wherry.*?```sh\n(.*?)```").FindSubmatch(page)[1]
+	commands := regexp.MustCompile("(?s)## Restoring without Wherry.*?```sh\n(.*?)```").FindSubmatch(page)[1]
 	d.Sh("n2", "export HOME=/var/tmp; echo secret >passphrase\n"+strings.ReplaceAll(string(commands), "/mnt/usb/wherry", "/var/usb")+
 		"grep -x two restored/data/file")
 

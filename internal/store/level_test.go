@@ -68,7 +68,7 @@ func TestNewerLevelIsRefused(t *testing.T) {
 }
 
 // TestBaseLevelFormats compares the encodings of level Base with testdata/level1.*. These files must
-// never change: a new encoding needs a new level, see docs/guides/upgrade.md.
+// never change: a new encoding needs a new level, see docs/internals/upgrades.md.
 func TestBaseLevelFormats(t *testing.T) {
 	key := func(name string) api.Key { return api.Key{Resource: "pods", Namespace: "demo", Name: name} }
 	pod := &api.Record{Key: key("a"), UID: "u-a", Bytes: []byte("bytes of a pod")}

@@ -2,7 +2,7 @@
 // control plane.
 //
 // The revision never decreases, so a member that was cut off cannot bring old routes back. A cluster that is restored
-// from a backup is followed nevertheless, because its revisions jump ahead of all earlier ones (docs/guides/disaster.md).
+// from a backup is followed nevertheless, because its revisions jump ahead of all earlier ones (docs/internals/recovery.md).
 package feed
 
 import (
