@@ -21,6 +21,7 @@ import (
 
 // CheckValues returns an apierr Invalid error if obj has a value without a valid JSON form, which mainly protobuf bodies can
 // contain. The field manager panics on such a value, and a stored one would break every JSON list of the kind.
+// It also refuses values that are nested too deeply, because clients could not decode such a list.
 func CheckValues(k *api.Kind, obj api.Object) error {
 	path, problem := badObjectValue(obj)
 	if problem == "" {
@@ -31,26 +32,38 @@ func CheckValues(k *api.Kind, obj api.Object) error {
 	})
 }
 
-// badObjectValue is badValue for an object. It skips the object's own field sets, which the field manager checks and replaces.
+// badObjectValue is badValue for an object. It checks only the depth of the object's own field sets: the field manager
+// replaces malformed sets.
 func badObjectValue(obj api.Object) (path, problem string) {
 	own := obj.GetManagedFields()
 	for i, entry := range own {
 		if entry.Time != nil && badTime(entry.Time.Time) != "" {
 			return fmt.Sprintf("metadata.managedFields[%d].time", i), badTime(entry.Time.Time)
 		}
+		if textDeeperThan(entry.FieldsV1.GetRawBytes(), maxFieldSetDepth) {
+			return fmt.Sprintf("metadata.managedFields[%d].fieldsV1", i), depthProblem(maxFieldSetDepth)
+		}
+	}
+	if custom, ok := obj.(*api.Dynamic); ok {
+		for name, content := range custom.Content {
+			if contentDeeperThan(content, maxDepth) {
+				return name, depthProblem(maxDepth)
+			}
+		}
 	}
 	obj.SetManagedFields(nil)
 	defer obj.SetManagedFields(own)
-	return badValue(reflect.ValueOf(obj))
+	return badValue(reflect.ValueOf(obj), 0)
 }
 
 // badValue returns the path of a value in v that has no valid JSON form, and the reason. The reason is empty if all values are valid.
-func badValue(v reflect.Value) (path, problem string) {
+// depth is the number of structs around v.
+func badValue(v reflect.Value, depth int) (path, problem string) {
 	switch v.Kind() {
 	case reflect.Pointer:
-		return badValue(v.Elem())
+		return badValue(v.Elem(), depth)
 	case reflect.Struct:
-		return badStruct(v)
+		return badStruct(v, depth)
 	case reflect.Float64:
 		if math.IsNaN(v.Float()) || math.IsInf(v.Float(), 0) {
 			return "", "must be a finite number"
@@ -60,7 +73,7 @@ func badValue(v reflect.Value) (path, problem string) {
 			break
 		}
 		for i := range v.Len() {
-			path, problem = badValue(v.Index(i))
+			path, problem = badValue(v.Index(i), depth)
 			if problem != "" {
 				return fmt.Sprintf("[%d]%s", i, path), problem
 			}
@@ -70,7 +83,7 @@ func badValue(v reflect.Value) (path, problem string) {
 			break
 		}
 		for entries := v.MapRange(); entries.Next(); {
-			path, problem = badValue(entries.Value())
+			path, problem = badValue(entries.Value(), depth)
 			if problem != "" {
 				return fmt.Sprintf("[%s]%s", entries.Key(), path), problem
 			}
@@ -79,7 +92,10 @@ func badValue(v reflect.Value) (path, problem string) {
 	return "", ""
 }
 
-func badStruct(v reflect.Value) (path, problem string) {
+func badStruct(v reflect.Value, depth int) (path, problem string) {
+	if depth > maxDepth {
+		return "", depthProblem(maxDepth)
+	}
 	switch v.Type() {
 	case reflect.TypeFor[metav1.Time](), reflect.TypeFor[metav1.MicroTime]():
 		at, _ := reflect.TypeAssert[time.Time](v.Field(0))
@@ -94,7 +110,7 @@ func badStruct(v reflect.Value) (path, problem string) {
 	}
 	for i := range v.NumField() {
 		if f := v.Field(i); f.CanInterface() {
-			path, problem = badValue(f)
+			path, problem = badValue(f, depth+1)
 			if problem != "" {
 				name, _, _ := strings.Cut(v.Type().Field(i).Tag.Get("json"), ",")
 				return strings.TrimSuffix("."+name, ".") + path, problem // an embedded struct has no name
@@ -113,7 +129,10 @@ func badTime(at time.Time) string {
 
 // badJSON checks a value that holds JSON text. The field manager is stricter than the encoder, except about trailing text.
 func badJSON(v reflect.Value) string {
-	_, err := json.Marshal(v.Interface())
+	text, err := json.Marshal(v.Interface())
+	if textDeeperThan(text, maxDepth) {
+		return depthProblem(maxDepth)
+	}
 	if err == nil {
 		_, err = value.TypeReflectEntryOf(v.Type()).ToUnstructured(v)
 	}
