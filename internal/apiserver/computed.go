@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver/patch"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -75,6 +76,9 @@ func (s *computedSet) createComputed(
 	}
 	if v.Create == nil {
 		return api.Value{}, apierr.MethodNotAllowed(k.KeyResource(), "create")
+	}
+	if err := patch.CheckValues(k, obj); err != nil {
+		return api.Value{}, err
 	}
 	if k.Default != nil {
 		k.Default(obj)

@@ -55,3 +55,12 @@ func TestNestingIsLimited(t *testing.T) {
 	_, err := local(t).api.As(node("n1")).RegisterNode(t.Context(), &corev1.Node{ObjectMeta: nestedMeta(300)})
 	wants(t, err, apierr.ErrInvalid, `Node "n1" is invalid: metadata.managedFields[0].fieldsV1`)
 }
+
+func TestNestingOfComputedKindsIsLimited(t *testing.T) {
+	const resource = "selfsubjectreviews.authentication.k8s.io"
+	c := local(t)
+	obj := c.read(resource, `{}`)
+	obj.SetManagedFields(nestedMeta(300).ManagedFields)
+	_, err := c.api.Create(t.Context(), admin, c.at(resource, "", "", ""), obj, api.WriteOptions{})
+	wants(t, err, apierr.ErrInvalid, "")
+}

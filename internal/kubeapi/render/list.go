@@ -64,6 +64,10 @@ func reshape(w io.Writer, f Form, write func(io.Writer) error) error {
 	if err := write(&b); err != nil {
 		return err
 	}
+	if !mayIndent(b.Bytes()) {
+		_, err := w.Write(b.Bytes())
+		return err
+	}
 	shape := indent
 	if f.Media == api.MediaYAML {
 		shape = toYAML

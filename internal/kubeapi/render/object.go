@@ -43,11 +43,14 @@ func Object(w io.Writer, f Form, obj runtime.Object) error {
 	case api.MediaYAML:
 		b, err = api.EncodeJSON(obj)
 		if err == nil && !tooDeep(b) {
-			b, err = api.EncodeYAML(obj)
+			b, err = api.EncodeJSON(obj)
+			if err == nil && mayIndent(b) {
+				b, err = api.EncodeYAML(obj)
+			}
 		}
 	default:
 		b, err = api.EncodeJSON(obj)
-		if err == nil && f.Pretty {
+		if err == nil && f.Pretty && mayIndent(b) {
 			b, err = indent(b)
 		}
 	}
