@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"unicode/utf8"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
@@ -87,6 +89,9 @@ func (s *storeWriter) eventRecord(k *api.Kind, node string, e *corev1.Event) (*a
 		s.freshMeta(k, e)
 		generateName(e)
 	}
+	if err := checkEventIdentity(k, e); err != nil {
+		return nil, err
+	}
 	e.ResourceVersion = ""
 	if k.Default != nil {
 		k.Default(e)
@@ -105,6 +110,20 @@ func (s *storeWriter) eventRecord(k *api.Kind, node string, e *corev1.Event) (*a
 		return nil, apierr.Invalid("Event", e.Name, errs)
 	}
 	return k.Record(e)
+}
+
+// checkEventIdentity limits the name and the uid. The sender chooses the uid, by which it later updates the Event's count.
+func checkEventIdentity(k *api.Kind, e *corev1.Event) error {
+	const maxUID = 64
+	if err := checkName(&admission.Request{Kind: k, Object: e}); err != nil {
+		return err
+	}
+	if len(e.UID) <= maxUID && utf8.ValidString(string(e.UID)) {
+		return nil
+	}
+	problem := fmt.Sprintf("must be UTF-8 of at most %d bytes", maxUID)
+	cause := field.Invalid(field.NewPath("metadata", "uid"), field.OmitValueType{}, problem)
+	return apierr.Invalid("Event", e.Name, field.ErrorList{cause})
 }
 
 // putEvents commits a batch and returns an error for each event that was

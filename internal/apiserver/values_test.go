@@ -12,6 +12,7 @@ import (
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -93,6 +94,19 @@ func TestValuesWithoutJSONAreRefused(t *testing.T) {
 	e.InvolvedObject.Namespace = "demo"
 	wants(t, c.api.As(admin).PutEvents(t.Context(), []*corev1.Event{e}), apierr.ErrInvalid,
 		`1 of 1 events dropped, the first: Event "e" is invalid: lastTimestamp`)
+}
+
+func TestNamesAndUIDsOfANodesEventsAreLimited(t *testing.T) {
+	c := local(t)
+	for _, meta := range []metav1.ObjectMeta{
+		{Name: "a\xff", UID: "u"},
+		{Name: "b", UID: "\xff"},
+		{Name: "c", UID: types.UID(strings.Repeat("u", 65))},
+	} {
+		meta.Namespace = "demo"
+		e := &corev1.Event{ObjectMeta: meta, InvolvedObject: corev1.ObjectReference{Kind: "Pod", Namespace: "demo", Name: "p"}}
+		wants(t, c.api.As(node("n1")).PutEvents(t.Context(), []*corev1.Event{e}), apierr.ErrInvalid, "1 of 1 events dropped")
+	}
 }
 
 // panicking is a store whose commits panic on demand.
