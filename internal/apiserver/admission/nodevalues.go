@@ -51,13 +51,14 @@ var valueRules = func() map[string]valueRule {
 		rule   valueRule
 		fields string
 	}{
+		// Together, the annotations leave others 64 KiB of the 256 KiB that an object may have.
 		{matching(20, `-?\d*`), level.Annotation + " " + claims.LocalCapacity + " " + claims.SnapshotCount},
-		{matching(128<<10, `(\d{1,5}/(TCP|UDP|SCTP),?)*`), assignment.PortsInUse},
+		{matching(108<<10, `(\d{1,5}/(TCP|UDP|SCTP),?)*`), assignment.PortsInUse},
 		{matching(8<<10, `[0-9a-f:,]*`), assignment.MACAddresses},
 		{matching(256, `[ -~]*`), claims.NoTrash},
 		{matching(512, `[ -~]*`), claims.ReplicaSupport},
 		{matching(44, `([A-Za-z0-9+/]{43}=)?`), claims.ReplicaKey},
-		{matching(64<<10, `\{\PC*\}`), assignment.CSINodeIDs},
+		{matching(8<<10, `\{\PC*\}`), assignment.CSINodeIDs},
 		{matching(claims.MaxUnclaimedBytes, `(\{\PC*\})?`), claims.UnclaimedAnnotation},
 		{matching(4, `true`), claims.HasData},
 		{matching(45, `[0-9a-fA-F.:]*`), "PodStatus.hostIP PodStatus.podIP HostIP.ip PodIP.ip"},

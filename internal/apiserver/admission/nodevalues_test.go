@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/api/validation"
 
 	"github.com/wherry-project/wherry/internal/api/kinds"
 )
@@ -60,5 +61,23 @@ func TestEveryValueOfANodeHasARule(t *testing.T) {
 		if !reached[field] {
 			t.Errorf("%s has a rule, but no node may write it", field)
 		}
+	}
+}
+
+func TestNodeLeavesRoomForAnnotations(t *testing.T) {
+	keys := map[string]bool{}
+	for _, w := range nodeWrites {
+		for _, path := range w.Fields {
+			if key, ok := strings.CutPrefix(path, "metadata.annotations["); ok {
+				keys[strings.TrimSuffix(key, "]")] = true
+			}
+		}
+	}
+	total := 0
+	for key := range keys {
+		total += len(key) + valueRules[key].bytes
+	}
+	if limit := validation.TotalAnnotationSizeLimitB - 64<<10; total > limit {
+		t.Errorf("a node may write %d bytes of annotations, want at most %d", total, limit)
 	}
 }
