@@ -15,6 +15,7 @@ cache=$PWD/.cache
 # The name, the variables with their defaults, and the subject of each suite.
 table='
 demo       |                             | the demo of the README
+tutorials  | RUN=                        | the pages of docs/tutorials as printed, on hosts with systemd
 package    |                             | the packages for all architectures
 release    | ARCH=                       | two releases with equal bytes; install.sh, upgrades and forgeries with apt, dnf and neither
 race       |                             | the race detector also on the tests of whole members and clusters
@@ -74,6 +75,11 @@ at_least() {
 
 suite_demo() {
 	$MAKE demo
+}
+
+suite_tutorials() {
+	$MAKE deps-test build .cache/tools/nfpm .cache/tutorials-root.tar
+	WHERRY_TUTORIALS=1 WHERRY_HOST_ROOT=$cache/tutorials-root.tar gotest 30m "^TestTutorials$/$RUN" ./e2e/systemd
 }
 
 suite_package() {
