@@ -40,10 +40,10 @@ func TestPromisesNameTheirTests(t *testing.T) {
 
 func TestEverySectionHasItsPromises(t *testing.T) {
 	promises := readText(t, "docs/internals/promises.md")
-	for _, page := range []string{"security.md", "security-reference.md", "gateways.md"} {
+	for _, page := range []string{"guides/security.md", "reference/security.md", "reference/gateways.md"} {
 		for _, heading := range regexp.MustCompile(`(?m)^###? (.+)`).FindAllStringSubmatch(readText(t, "docs/"+page), -1) {
 			anchor := strings.NewReplacer(" ", "-", "'", "", ",", "").Replace(strings.ToLower(heading[1]))
-			if link := page + "#" + anchor; anchor != "not-built" && !strings.Contains(promises, "("+link+")") {
+			if link := "../" + page + "#" + anchor; anchor != "not-built" && !strings.Contains(promises, "("+link+")") {
 				t.Errorf("docs/internals/promises.md has no row that links to %s", link)
 			}
 		}
