@@ -42,11 +42,8 @@ func Object(w io.Writer, f Form, obj runtime.Object) error {
 		b, err = api.EncodeProtobuf(obj)
 	case api.MediaYAML:
 		b, err = api.EncodeJSON(obj)
-		if err == nil && !tooDeep(b) {
-			b, err = api.EncodeJSON(obj)
-			if err == nil && mayIndent(b) {
-				b, err = api.EncodeYAML(obj)
-			}
+		if err == nil && mayIndent(b) {
+			b, err = api.EncodeYAML(obj)
 		}
 	default:
 		b, err = api.EncodeJSON(obj)
@@ -140,9 +137,6 @@ func (f Form) meta(as As) metav1.TypeMeta {
 }
 
 func indent(b []byte) ([]byte, error) {
-	if tooDeep(b) {
-		return b, nil
-	}
 	var out bytes.Buffer
 	if err := json.Indent(&out, b, "", "  "); err != nil {
 		return nil, err
@@ -150,9 +144,4 @@ func indent(b []byte) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-func toYAML(b []byte) ([]byte, error) {
-	if tooDeep(b) {
-		return b, nil
-	}
-	return yaml.JSONToYAML(b)
-}
+func toYAML(b []byte) ([]byte, error) { return yaml.JSONToYAML(b) }
