@@ -163,7 +163,7 @@ func damagedLog(ctx context.Context, t *testing.T, client wherryv1.ClusterClient
 	testkit.Eventually(t, patience, func() error {
 		all, err := core.Events("kube-system").List(ctx, metav1.ListOptions{FieldSelector: "reason=MemberRebuilt"})
 		if err == nil && (len(all.Items) != 1 || all.Items[0].Type != corev1.EventTypeWarning ||
-			!strings.Contains(all.Items[0].Message, "controld c3")) {
+			!strings.Contains(all.Items[0].Message, "member c3")) {
 			err = fmt.Errorf("events %v", all.Items)
 		}
 		return err

@@ -24,8 +24,8 @@ func TestDiskLost(t *testing.T) {
 	joinAnew(t, lost)
 	more(t, w, 30)
 
-	harness.Refused(t, "", []string{"cluster", "members", "remove", "c9"}, "no controld is named", "there are c")
-	harness.Refused(t, "", []string{"cluster", "members", "transfer-leadership", "c9"}, "no controld is named")
+	harness.Refused(t, "", []string{"cluster", "members", "remove", "c9"}, "no member is named", "there are c")
+	harness.Refused(t, "", []string{"cluster", "members", "transfer-leadership", "c9"}, "no member is named")
 	harness.Says(t, "leadership transferred to", "cluster", "members", "transfer-leadership")
 	// The removed member stops when it learns of the removal, and rejects all requests
 	// until then.

@@ -81,7 +81,7 @@ func TestMemberRemoved(t *testing.T) {
 	d.Start("c3")
 	harness.Eventually(t, func() error {
 		b, err := os.ReadFile(d.Bed.LogFile("n1", "noded"))
-		if err == nil && !strings.Contains(string(b), "refused a controld that was removed from the cluster") {
+		if err == nil && !strings.Contains(string(b), "refused a member that was removed from the cluster") {
 			err = errors.New("the node has not refused c3")
 		}
 		return err

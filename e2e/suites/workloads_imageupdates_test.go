@@ -44,7 +44,7 @@ func TestImageUpdates(t *testing.T) {
 	b.Prints(`(?s)default/blog +main +\S+:latest +new digest +by hand.*`+
 		`default/shop +main +\S+:1.0.0-alpine +patch 1.0.1-alpine, minor 1.1.0-alpine, major 2.0.0-alpine +by hand`,
 		"wherry image outdated")
-	b.Prints(`(?s)not fully checked: .*without a login.*No newer images`, fixture.InNamespace("other",
+	b.Prints(`(?s)not fully checked: .*without credentials.*No newer images`, fixture.InNamespace("other",
 		"wherry create deployment guest --replicas=0 --image="+b.host+"/team/shop:1.0.0-alpine; wherry image outdated 2>&1"))
 	b.Wherry("", "delete", "namespace", "other", "--wait=false")
 	b.Fails(`auto-update\]: Invalid value: "patch": must be "digest"`, "wherry annotate deployment/shop wherry.dev/auto-update=patch")

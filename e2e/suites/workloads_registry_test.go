@@ -64,9 +64,9 @@ func TestRegistry(t *testing.T) {
 	}
 
 	b.pod("thief", name, "IfNotPresent", "")
-	b.awaitEvent("thief", "name a Secret with a login for this registry in imagePullSecrets")
+	b.awaitEvent("thief", "name a Secret with credentials for this registry in imagePullSecrets")
 	b.pod("by-id", id, "Never", "")
-	b.awaitEvent("by-id", "was pulled with a login that this pod does not have")
+	b.awaitEvent("by-id", "was pulled with credentials that this pod does not have")
 	b.Wherry("", "delete", "pod", "thief", "by-id", "--now")
 
 	// Docker Hub's images come from a mirror, with the cluster's login. The node knows both without the control plane.

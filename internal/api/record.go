@@ -41,7 +41,7 @@ type Index struct {
 // key yet. Call it before returning the record's bytes to a client.
 func (r *Record) Readable() error {
 	if seal.Is(r.Bytes) {
-		return apierr.Unavailable("%s is encrypted, and this controld has not received the key yet; try again, or use another controld",
+		return apierr.Unavailable("%s is encrypted, and this member has not received the key yet; try again, or use another member",
 			r.Key)
 	}
 	return nil

@@ -12,11 +12,11 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
 
-const keepCredentials = "Keep the address, the login and the passphrase outside the cluster: " +
+const keepCredentials = "Keep the address, the credentials and the passphrase outside the cluster: " +
 	"nothing can be restored without them."
 
 func (b *backups) configure() *cobra.Command {
-	var loginFile string
+	var credentialsFile string
 	cmd := &cobra.Command{
 		Use: "configure REPOSITORY", Short: "Set up the nightly backups", Args: cobra.ExactArgs(1),
 		Long: "Try a repository from every machine, create it if it is new, and back up to it every night " +
@@ -32,10 +32,10 @@ func (b *backups) configure() *cobra.Command {
 			"--credentials-file s3.env --passphrase-file passphrase",
 	}
 	passphraseFile := passphraseFlag(cmd.Flags())
-	cmd.Flags().StringVar(&loginFile, "credentials-file", "",
-		"file with the login for the repository: lines NAME=VALUE, or an SSH key")
+	cmd.Flags().StringVar(&credentialsFile, "credentials-file", "",
+		"file with the credentials for the repository: lines NAME=VALUE, or an SSH key")
 	cmd.RunE = b.connected(func(ctx context.Context, args []string) error {
-		login, err := statefile.Login(loginFile)
+		credentials, err := statefile.Login(credentialsFile)
 		if err != nil {
 			return err
 		}
@@ -47,9 +47,9 @@ func (b *backups) configure() *cobra.Command {
 			return errors.New("the passphrase must be one line of text")
 		}
 		return b.setUp(ctx, &wherryv1.ConfigureBackupsRequest{
-			Address:    args[0],
-			Login:      login,
-			Passphrase: string(passphrase),
+			Address:     args[0],
+			Credentials: credentials,
+			Passphrase:  string(passphrase),
 		})
 	})
 	return cmd

@@ -29,7 +29,7 @@ import (
 	_ "github.com/wherry-project/wherry/internal/cli/startup/composeinit" // acts before main
 )
 
-// AdminKubeconfig is the kubeconfig that every controld writes and renews. It is used if no other kubeconfig
+// AdminKubeconfig is the kubeconfig that every member writes and renews. It is used if no other kubeconfig
 // is configured or found.
 //
 //reference:file

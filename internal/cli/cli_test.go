@@ -300,7 +300,7 @@ func TestCommands(t *testing.T) {
 			"controld   c3     (does not respond)   ?\n" +
 			"noded      n1     v2                   2\n" +
 			"\nThe cluster has level 1; it can rise to 2 when all of them understand it.\n"},
-		{args: "cluster upgrade --finish", err: "controld c2 supports only level 1"},
+		{args: "cluster upgrade --finish", err: "member c2 supports only level 1"},
 		{args: "-n default --context x cluster members", alsoIn: "c1     Ready"},
 		{args: "--context=x image list", alsoIn: "web:latest"},
 		{args: "image load web.tar", err: `unknown command "load" for "wherry image": use one of export, import, list`},
@@ -321,22 +321,22 @@ func TestCommands(t *testing.T) {
 		{args: "cluster token delete abcdefgh", out: "join token abcdefgh deleted\n"},
 		{args: "cluster token delete zzz", err: "join token not found"},
 		{args: "cluster members remove", err: "accepts 1 arg"},
-		{args: "cluster members remove c9", err: `no controld is named "c9"; there are c1, c2`},
+		{args: "cluster members remove c9", err: `no member is named "c9"; there are c1, c2`},
 		{args: "cluster members remove c2",
-			out: "controld c2 removed; before it joins again, stop it and run `controld leave` there\n" +
+			out: "member c2 removed; before it joins again, stop it and run `controld leave` there\n" +
 				"its disk still contains the cluster's keys and all Secrets: if it is not wiped, " +
 				"first run `wherry cluster nodes remove c2` if it was a node too, " +
-				"and `wherry backup configure` with a new login, passphrase and location if you have backups; " +
+				"and `wherry backup configure` with new credentials, a new passphrase and a new location if you have backups; " +
 				"then run `wherry cluster rotate-ca` and " +
 				"`wherry cluster rotate-token-key`, both also with --finish, and change the Secrets\n"},
 		{args: "cluster members remove a1", err: "is the only member that votes"},
-		{args: "cluster members demote c2", out: "controld c2 is now the standby\n"},
+		{args: "cluster members demote c2", out: "member c2 is now the standby\n"},
 		{args: "cluster members demote c1", err: "is the only member that votes"},
-		{args: "cluster members promote c1", out: "controld c1 is now a voter\n"},
-		{args: "cluster members promote c9", err: `no controld is named "c9"`},
-		{args: "cluster members transfer-leadership", out: "leadership transferred to another controld\n"},
+		{args: "cluster members promote c1", out: "member c1 is now a voter\n"},
+		{args: "cluster members promote c9", err: `no member is named "c9"`},
+		{args: "cluster members transfer-leadership", out: "leadership transferred to another member\n"},
 		{args: "cluster members transfer-leadership c2", out: "leadership transferred to c2\n"},
-		{args: "cluster members transfer-leadership c9", err: `no controld is named "c9"`},
+		{args: "cluster members transfer-leadership c9", err: `no member is named "c9"`},
 		{args: "cluster nodes remove", err: "accepts 1 arg"},
 		{args: "cluster nodes remove n9", err: `nodes "n9" not found`},
 		{args: "cluster nodes remove n1",
@@ -554,5 +554,5 @@ func stamp(text string) *timestamppb.Timestamp {
 }
 
 func (s *server) FinishUpgrade(context.Context, *wherryv1.FinishUpgradeRequest) (*wherryv1.FinishUpgradeResponse, error) {
-	return nil, status.Error(codes.Aborted, "controld c2 supports only level 1")
+	return nil, status.Error(codes.Aborted, "member c2 supports only level 1")
 }

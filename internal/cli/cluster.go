@@ -25,7 +25,7 @@ func clusterCommand(s *session) *cobra.Command {
 		Use:   "cluster",
 		Short: "Create or join a cluster, and manage its members, nodes, keys and backups",
 		Long: "Create or join a cluster, and manage its members, nodes, keys and backups.\n\n" +
-			"Most of these commands connect to a controld over gRPC, " +
+			"Most of these commands connect to a member over gRPC, " +
 			"by default on port 7443 of the kubeconfig's server, as the kubeconfig's user.",
 	}
 	grpcAddressFlag(root.PersistentFlags(), &c.address)

@@ -99,14 +99,14 @@ func controld() (string, error) {
 func (c *clusterCommands) restore() *cobra.Command {
 	return c.local("restore", "restore FILE",
 		"Restore the cluster from a backup, on a machine without data",
-		"Restore a cluster from a backup when all its controlds are lost. "+
-			"This machine becomes its only controld.")
+		"Restore a cluster from a backup when all its members are lost. "+
+			"This machine becomes its only member.")
 }
 
 func (c *clusterCommands) recover() *cobra.Command {
 	return c.local("recover", "recover",
-		"Continue with one controld after a permanent loss of the majority",
-		"Continue the cluster with this machine's controld alone when so many others are permanently lost "+
+		"Continue with one member after a permanent loss of the majority",
+		"Continue the cluster with this member alone when so many others are permanently lost "+
 			"that there is no majority. The command shows what may be lost, and asks for confirmation.")
 }
 
@@ -125,7 +125,7 @@ func (c *clusterCommands) rotateSealingKey() *cobra.Command {
 		Args:  cobra.NoArgs,
 		Long: "Create a new key that encrypts Secrets and the CA's key at rest: in the log, in snapshots " +
 			"and in their copies. The leader then re-encrypts what was encrypted with an older key. " +
-			"Removing a controld replaces the key automatically.",
+			"Removing a member replaces the key automatically.",
 		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
 			r, err := client.RotateSealingKey(ctx, &wherryv1.RotateSealingKeyRequest{})
 			if err != nil {

@@ -22,13 +22,13 @@ func (c *clusterCommands) rotateCA() *cobra.Command {
 		Short: "Replace the cluster's CA, in two steps",
 		Args:  cobra.NoArgs,
 		Long: "Replace the cluster's CA, so that its key is useless to anyone who has the disk of a " +
-			"removed controld.\n\n" +
+			"removed member.\n\n" +
 			"The first step creates a new CA, which signs users' certificates from then on, and writes a " +
 			"new key and certificate to this kubeconfig. Both CAs are trusted until the second step. In the " +
 			"meantime, replace other copies of this kubeconfig, issue new certificates to other users, and " +
 			"restart programs in pods that read ca.crt only at startup.\n\n" +
 			"The second step, --finish, ends the trust in the old CA: user certificates that it signed are " +
-			"rejected. Join tokens are deleted, because they refer to the old CA. Controlds and nodes get " +
+			"rejected. Join tokens are deleted, because they refer to the old CA. Members and nodes get " +
 			"new certificates automatically; a machine that is off gets its certificate when it returns. " +
 			"In an emergency, run both steps in direct succession.",
 		Example: "  wherry cluster rotate-ca\n  wherry cluster rotate-ca --finish",
@@ -78,7 +78,7 @@ func newKeyAndCSR() (key, csr []byte, err error) {
 func (c *clusterCommands) renewKubeconfig(r *wherryv1.RotateCAResponse, key []byte) (string, error) {
 	if cert := r.GetCertificate(); len(cert) > 0 { // the kubeconfig may have the only copy of the present key
 		if _, err := certparse.KeyPair(pki.EncodeCertificate(cert), key); err != nil {
-			return "", fmt.Errorf("controld has not certified the new key (%w): upgrade the cluster, and repeat the command", err)
+			return "", fmt.Errorf("the member has not certified the new key (%w): upgrade the cluster, and repeat the command", err)
 		}
 	}
 	loader := c.flags.ToRawKubeConfigLoader()

@@ -72,7 +72,7 @@ func (c *clusterCommands) rotateTokenKey() *cobra.Command {
 			"older key remain valid until they expire, so nothing needs a restart. A later rotation " +
 			"deletes the older key when all its tokens must have expired, a year after it was replaced.\n\n" +
 			"With --finish, no new key is created, and the older ones are deleted immediately: use it when " +
-			"someone may have them, for example after removing a controld whose disk was not wiped. Wait " +
+			"someone may have them, for example after removing a member whose disk was not wiped. Wait " +
 			"two minutes after the first step: within one, pods receive tokens signed with the new key, " +
 			"and within another, programs read them. Tokens from `wherry create token` must be created " +
 			"again.",

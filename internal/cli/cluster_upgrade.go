@@ -18,17 +18,17 @@ func (c *clusterCommands) upgrade() *cobra.Command {
 	install := &installer{clusterCommands: c}
 	cmd := &cobra.Command{
 		Use:   "upgrade [--install | --finish]",
-		Short: "Show the versions of all controlds and nodes, install a new version, or finish an upgrade",
+		Short: "Show the versions of all members and nodes, install a new version, or finish an upgrade",
 		Args:  cobra.NoArgs,
-		Long: "Show the versions of all controlds and nodes, and the cluster's level.\n\n" +
+		Long: "Show the versions of all members and nodes, and the cluster's level.\n\n" +
 			"With --install, the command upgrades Wherry's package with apt or dnf on one machine after the other. It shows " +
 			"its plan and asks, waits until each machine is healthy, and stops at the first that is not. It can be run again. " +
 			"It uses your ssh, which must know each host's key and log in without a question, " +
 			"as root or as a user who may use sudo without a password.\n\n" +
 			"Nothing newer than the level is written, so until an upgrade is finished you can go back to " +
 			"the former version, machine by machine. With --finish, the level rises to the newest one that " +
-			"the controlds understand. Older versions can no longer be used after that. The command fails " +
-			"while a controld or node is too old, or a controld does not respond.",
+			"the members understand. Older versions can no longer be used after that. The command fails " +
+			"while a member or node is too old, or a member does not respond.",
 		Example: "  wherry cluster upgrade\n  wherry cluster upgrade --install\n  wherry cluster upgrade --finish",
 		PreRunE: func(cmd *cobra.Command, _ []string) error {
 			return errors.Join(output.validate(), install.validate(cmd))

@@ -186,5 +186,5 @@ func (c *clusterService) connected(
 // grpcAddressFlag adds the flag for the address that connect takes.
 func grpcAddressFlag(flags *pflag.FlagSet, address *string) {
 	flags.StringVar(address, "grpc-address", "",
-		"HOST:PORT of a controld's gRPC endpoint; default: port 7443 of the kubeconfig's server")
+		"HOST:PORT of a member's gRPC endpoint; default: port 7443 of the kubeconfig's server")
 }

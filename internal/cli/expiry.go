@@ -51,7 +51,7 @@ func expiry(cert *x509.Certificate, now time.Time) string {
 	}
 	remedy := "ask the cluster's administrator for a new certificate"
 	if cert.Subject.CommonName == pki.AdminUser {
-		remedy = "every running controld renews its own " + AdminKubeconfig +
+		remedy = "every running member renews its own " + AdminKubeconfig +
 			"; to replace a copy, run `" + fetchKubeconfig + "`"
 	}
 	return fmt.Sprintf("the certificate of %s in this kubeconfig %s: %s",

@@ -32,9 +32,9 @@ func (c *clusterCommands) kubeconfig() *cobra.Command {
 		Short: "Print a kubeconfig for other machines",
 		Args:  cobra.NoArgs,
 		Long: "Print a kubeconfig for other machines, with the current user. It has a cluster and a " +
-			"context for each controld: wherry selects one that is reachable, kubectl uses the current " +
+			"context for each member: wherry selects one that is reachable, kubectl uses the current " +
 			"context or that of --context. With the cluster setting api-address, the current context uses " +
-			"that address, so that kubectl survives the loss of a controld.",
+			"that address, so that kubectl survives the loss of a member.",
 		Example: "  # Use the cluster from here\n  " + fetchKubeconfig + "\n" +
 			"  # c1 is down\n  kubectl --context wherry-c2 get nodes",
 		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
@@ -70,7 +70,7 @@ func (c *clusterService) kubeconfigOf(
 	shared, err := apiAddress(ctx, config)
 	if err != nil {
 		fmt.Fprintf(c.ErrOut,
-			"Warning: the kubeconfig names only the controlds, not the setting api-address: %v\n", err)
+			"Warning: the kubeconfig names only the members, not the setting api-address: %v\n", err)
 	}
 	out, err := kubeconfigFor(config, user, m.GetMembers(), shared)
 	if err != nil {
@@ -116,7 +116,7 @@ func kubeconfigFor(
 	for _, m := range members {
 		host, _, err := net.SplitHostPort(m.GetAddress())
 		if err != nil {
-			return nil, fmt.Errorf("address of controld %s: %w", m.GetName(), err)
+			return nil, fmt.Errorf("address of member %s: %w", m.GetName(), err)
 		}
 		name := "wherry-" + m.GetName()
 		add(name, host)
@@ -126,7 +126,7 @@ func kubeconfigFor(
 		}
 	}
 	if out.CurrentContext == "" {
-		return nil, errors.New("no controld is reachable")
+		return nil, errors.New("no member is reachable")
 	}
 	if shared != "" {
 		out.CurrentContext = "wherry"

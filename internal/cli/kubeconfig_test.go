@@ -53,8 +53,8 @@ func TestKubeconfigFor(t *testing.T) {
 			server: "https://10.0.0.250:6443"},
 		{name: "the default port", host: "https://api", members: []*wherryv1.Member{follower},
 			server: "https://10.0.0.1:443"},
-		{name: "no reachable member", members: []*wherryv1.Member{lost}, err: "no controld is reachable"},
-		{name: "an invalid address", members: []*wherryv1.Member{{Name: "c4"}}, err: "address of controld c4"},
+		{name: "no reachable member", members: []*wherryv1.Member{lost}, err: "no member is reachable"},
+		{name: "an invalid address", members: []*wherryv1.Member{{Name: "c4"}}, err: "address of member c4"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			config := &rest.Config{Host: "https://127.0.0.1:6443"}

@@ -14,12 +14,12 @@ import (
 
 func (c *clusterCommands) members() *cobra.Command {
 	// Without a subcommand it lists the members too.
-	root := c.membersList("members", "List the controlds, remove one, or change their roles")
+	root := c.membersList("members", "List the members, remove one, or change their roles")
 	root.Example = "  wherry cluster members\n" +
 		"  wherry cluster members -o json\n" +
 		"  wherry cluster members remove c3\n" +
 		"  wherry cluster members transfer-leadership c2"
-	list := c.membersList("list", "List the controlds and their roles")
+	list := c.membersList("list", "List the members and their roles")
 	list.Example = "  wherry cluster members list\n  wherry cluster members list -o json"
 	root.AddCommand(list, c.membersRemove(), c.membersTransfer(), c.membersPromote(), c.membersDemote())
 	return root
@@ -78,7 +78,7 @@ func memberRole(m *wherryv1.Member) string {
 	return role
 }
 
-var errUnknownMember = errors.New("no controld is named")
+var errUnknownMember = errors.New("no member is named")
 
 // memberID returns the ID of the member with the given name or ID.
 func memberID(ctx context.Context, client wherryv1.ClusterClient, name string) (string, error) {
@@ -114,11 +114,11 @@ func removeMember(ctx context.Context, client wherryv1.ClusterClient, name strin
 func (c *clusterCommands) membersRemove() *cobra.Command {
 	return &cobra.Command{
 		Use:   "remove NAME",
-		Short: "Remove a controld from the cluster",
+		Short: "Remove a member from the cluster",
 		Args:  cobra.ExactArgs(1),
-		Long: "Remove a controld from the cluster. Its certificate is no longer accepted, and it no " +
-			"longer has a vote. If it is the leader, another controld takes over first. The command fails " +
-			"if the remaining controlds would have no majority.\n\n" +
+		Long: "Remove a member from the cluster. Its certificate is no longer accepted, and it no " +
+			"longer has a vote. If it is the leader, another member takes over first. The command fails " +
+			"if the remaining members would have no majority.\n\n" +
 			"A machine whose disk was lost need not be removed: `controld join` with the same name " +
 			"replaces it.",
 		Example: "  # c3 is permanently lost\n  wherry cluster members remove c3",
@@ -126,11 +126,11 @@ func (c *clusterCommands) membersRemove() *cobra.Command {
 			if err := removeMember(ctx, client, args[0]); err != nil {
 				return err
 			}
-			fmt.Fprintf(c.Out, "controld %s removed; "+
+			fmt.Fprintf(c.Out, "member %s removed; "+
 				"before it joins again, stop it and run `controld leave` there\n"+
 				"its disk still contains the cluster's keys and all Secrets: if it is not wiped, "+
 				"first run `wherry cluster nodes remove %[1]s` if it was a node too, "+
-				"and `wherry backup configure` with a new login, passphrase and location if you have backups; "+
+				"and `wherry backup configure` with new credentials, a new passphrase and a new location if you have backups; "+
 				"then run `wherry cluster rotate-ca` and `wherry cluster rotate-token-key`, both also with --finish, "+
 				"and change the Secrets\n", args[0])
 			return nil
@@ -141,15 +141,15 @@ func (c *clusterCommands) membersRemove() *cobra.Command {
 func (c *clusterCommands) membersTransfer() *cobra.Command {
 	return &cobra.Command{
 		Use:   "transfer-leadership [NAME]",
-		Short: "Transfer the leadership to another controld",
+		Short: "Transfer the leadership to another member",
 		Args:  cobra.MaximumNArgs(1),
-		Long: "Transfer the leadership to the named controld, or to any other. " +
-			"A controld that is shut down cleanly does this automatically.",
+		Long: "Transfer the leadership to the named member, or to any other. " +
+			"A member that is shut down cleanly does this automatically.",
 		Example: "  # Before maintenance of the leader\n  wherry cluster members transfer-leadership\n" +
-			"\n  # To a specific controld\n  wherry cluster members transfer-leadership c2",
+			"\n  # To a specific member\n  wherry cluster members transfer-leadership c2",
 		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
 			r := &wherryv1.TransferLeadershipRequest{}
-			to := "another controld"
+			to := "another member"
 			if len(args) == 1 {
 				to = args[0]
 				id, err := memberID(ctx, client, to)
@@ -207,6 +207,6 @@ func (c *clusterCommands) setStandby(ctx context.Context, client wherryv1.Cluste
 	if standby {
 		role = "the standby"
 	}
-	fmt.Fprintf(c.Out, "controld %s is now %s\n", name, role)
+	fmt.Fprintf(c.Out, "member %s is now %s\n", name, role)
 	return nil
 }

@@ -34,7 +34,7 @@ func (m *machineCommand) runCreate(cmd *cobra.Command) error {
 // addRestore adds the repository and its passphrase to o, if the user has asked for a restore.
 func (m *machineCommand) addRestore(ctx context.Context, o *setup.Options) error {
 	if m.restore == "" {
-		if m.loginFile != "" || m.at != "" || *m.passphraseFile != "" {
+		if m.credentialsFile != "" || m.at != "" || *m.passphraseFile != "" {
 			return errors.New("--credentials-file, --at and --passphrase-file need --restore")
 		}
 		return nil
@@ -43,7 +43,7 @@ func (m *machineCommand) addRestore(ctx context.Context, o *setup.Options) error
 	if err != nil {
 		return err
 	}
-	o.Restore = []string{"--repository=" + m.restore, "--credentials-file=" + m.loginFile, "--at=" + m.at}
+	o.Restore = []string{"--repository=" + m.restore, "--credentials-file=" + m.credentialsFile, "--at=" + m.at}
 	o.Passphrase = string(passphrase)
 	return nil
 }

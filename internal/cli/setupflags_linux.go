@@ -15,7 +15,7 @@ type machineCommand struct {
 	name, advertiseAddress, advertiseInterface, volumeDir string
 	podCIDR, serviceCIDR, apiAddress                      string
 	labels, taints, skip                                  []string
-	restore, loginFile, at                                string
+	restore, credentialsFile, at                          string
 	passphraseFile                                        *string
 }
 
@@ -79,7 +79,7 @@ func createCommand(s *session) *cobra.Command {
 	m.creating(cmd.Flags())
 	cmd.Flags().StringVar(&m.restore, "restore", "",
 		"repository from which the cluster is restored; a directory must be on this machine")
-	cmd.Flags().StringVar(&m.loginFile, "credentials-file", "", "file with the login for that repository")
+	cmd.Flags().StringVar(&m.credentialsFile, "credentials-file", "", "file with the credentials for that repository")
 	cmd.Flags().StringVar(&m.at, "at", "", "restore the last backups up to this time, or the state with this ID; default: the newest")
 	m.passphraseFile = passphraseFlag(cmd.Flags())
 	return cmd

@@ -139,7 +139,7 @@ func openAuthorities(snap *store.Snapshot) (signs, users *pki.Authority, revisio
 		return nil, nil, 0, err
 	}
 	if revision == 0 {
-		return nil, nil, 0, apierr.Unavailable("this controld has not received the cluster's CA yet")
+		return nil, nil, 0, apierr.Unavailable("this member has not received the cluster's CA yet")
 	}
 	if signs, err = pki.OpenAuthority(v.Certificate, v.Key); err != nil {
 		return nil, nil, 0, apierr.Internal(err)

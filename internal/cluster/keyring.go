@@ -79,10 +79,10 @@ func (k *Keyring) Seal(r *api.Record) ([]byte, error) {
 	switch {
 	case last == 0:
 		return nil, apierr.Unavailable(
-			"%s cannot be encrypted: this controld has not received the cluster's state yet; try again, or use another controld", r.Key)
+			"%s cannot be encrypted: this member has not received the cluster's state yet; try again, or use another member", r.Key)
 	case !ok:
 		return nil, apierr.Unavailable(
-			"%s cannot be encrypted: this controld has not received the cluster's data key yet; try again, or use another controld", r.Key)
+			"%s cannot be encrypted: this member has not received the cluster's data key yet; try again, or use another member", r.Key)
 	}
 	return key.Seal(sealName(r.Key), r.Bytes)
 }
@@ -224,7 +224,7 @@ func (k *Keyring) keysAt(snap *store.Snapshot) (keys []seal.Key, wraps map[uint3
 		return nil, nil, 0, err
 	}
 	if len(all.Keys) == 0 {
-		return nil, nil, 0, apierr.Unavailable("this controld has not received the cluster's state yet")
+		return nil, nil, 0, apierr.Unavailable("this member has not received the cluster's state yet")
 	}
 	k.learn(snap)
 	wraps = map[uint32]map[string][]byte{}
@@ -232,7 +232,7 @@ func (k *Keyring) keysAt(snap *store.Snapshot) (keys []seal.Key, wraps map[uint3
 		key, ok := k.key(d.ID)
 		if !ok {
 			return nil, nil, 0,
-				apierr.Unavailable("this controld has not received the cluster's data key yet; try again, or use another controld")
+				apierr.Unavailable("this member has not received the cluster's data key yet; try again, or use another member")
 		}
 		keys = append(keys, key)
 		wraps[d.ID] = d.Wraps

@@ -40,7 +40,7 @@ func (s *Server) Enter(ctx context.Context, r *internalv1.EnterRequest) (*intern
 		return nil, apierr.New(apierr.ErrUnauthorized, "%w", err)
 	}
 	if p.Role != pki.Member {
-		return nil, apierr.Forbidden("", "", errors.New("only a controld that has joined the cluster can become a member"))
+		return nil, apierr.Forbidden("", "", errors.New("only a machine that has joined the cluster can become a member"))
 	}
 	if err := checkAddress(r.GetAddress()); err != nil {
 		return nil, err

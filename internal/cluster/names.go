@@ -126,7 +126,7 @@ func (n *nameChecker) checkNodes(snap *store.Snapshot, role pki.Role, r *interna
 			for _, a := range node.Status.Addresses {
 				if a.Type == corev1.NodeInternalIP && slices.Contains(r.GetAddresses(), a.Address) && n.running(snap, node.Name, node) {
 					return apierr.New(apierr.ErrConflict, "the address %s belongs to node %s: give this machine another address, "+
-						"or name the right network card with --advertise-interface", a.Address, node.Name)
+						"or name the right network interface with --advertise-interface", a.Address, node.Name)
 				}
 			}
 		default:
@@ -149,7 +149,7 @@ func (n *nameChecker) checkNodes(snap *store.Snapshot, role pki.Role, r *interna
 func (n *nameChecker) memberGone(ctx context.Context, name, id string) error {
 	if at, answers := n.roster.answers(ctx, id); answers {
 		return apierr.New(apierr.ErrConflict, "the name %q is in use by member %s, which is running at %s: "+
-			"choose another --name, or stop that controld first if this machine is to replace it", name, id, at)
+			"choose another --name, or stop that member first if this machine is to replace it", name, id, at)
 	}
 	return nil
 }

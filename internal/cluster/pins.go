@@ -136,7 +136,7 @@ func (p *Pins) currentCAs(fresh bool) *pki.CAs {
 }
 
 // errNoState is returned for checks made before the state is available.
-var errNoState = apierr.Unavailable("this controld has not read the cluster's state yet")
+var errNoState = apierr.Unavailable("this member has not read the cluster's state yet")
 
 // check reports whether the state has pinned the peer's key. It returns an error if the
 // key was removed, or if the state cannot be read.

@@ -148,7 +148,7 @@ func Found(a *pki.Authority, s Settings, first Founder) ([]store.Change, error) 
 func ReadSettings(s *store.Snapshot) (Settings, error) {
 	v, revision, err := record.Read[Settings](s, settingsKey())
 	if err == nil && revision == 0 {
-		err = apierr.Unavailable("this controld has not received the cluster's state yet")
+		err = apierr.Unavailable("this member has not received the cluster's state yet")
 	}
 	return v, err
 }

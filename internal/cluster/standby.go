@@ -124,7 +124,7 @@ func (r *roster) mayChangeRole(ctx context.Context, m raftstore.Member, standby 
 	}
 	if !r.reachable(ctx, decideTimeout, m.ID, m.Address) {
 		return apierr.FailedPrecondition(fmt.Errorf("member %s does not answer, and with its vote the cluster might have no majority: "+
-			"start its controld first", m.ID), unreachable(m.ID))
+			"start controld there first", m.ID), unreachable(m.ID))
 	}
 	return nil
 }

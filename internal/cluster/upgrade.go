@@ -136,7 +136,7 @@ func survey(r *wherryv1.GetVersionsResponse) (newest level.Level, old []apierr.V
 		possible = min(possible, understands)
 	}
 	for _, m := range r.GetMembers() {
-		check("controld", "members", m)
+		check("member", "members", m)
 	}
 	for _, n := range r.GetNodes() {
 		check("node", "nodes", n)
@@ -227,7 +227,7 @@ func (s *versionSurvey) marked(ctx context.Context, l level.Level) error {
 		select {
 		case <-ctx.Done():
 			return apierr.New(apierr.ErrTimeout,
-				"the cluster has level %d now, but not all controlds have marked their data with it; run the command again", l)
+				"the cluster has level %d now, but not all members have marked their data with it; run the command again", l)
 		case <-time.After(markInterval):
 		}
 	}

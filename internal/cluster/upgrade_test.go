@@ -52,9 +52,9 @@ func TestUpgrade(t *testing.T) {
 			t.Errorf("level %d, possible %d; want %d", got.GetLevel(), got.GetPossibleLevel(), old)
 		}
 	}
-	refused("controld c2-0 does not respond", "node n1 supports only level 1")
+	refused("member c2-0 does not respond", "node n1 supports only level 1")
 	b.raft.versions = map[string]*internalv1.VersionResponse{c2: {Level: old, DataLevel: old}}
-	refused("controld c2-0 supports only level 1", "node n1 supports only level 1")
+	refused("member c2-0 supports only level 1", "node n1 supports only level 1")
 	b.raft.versions = map[string]*internalv1.VersionResponse{c2: {Version: "v2", Level: newest, DataLevel: newest}}
 	refused("node n1 supports only level 1")
 

@@ -34,7 +34,7 @@ func registries(assigned *assignmentCache, log *slog.Logger) (map[string]images.
 	}
 	logins, err := podworker.Logins(s)
 	if err != nil {
-		log.Warn("read the cluster's logins for registries failed", "secret", s.Namespace+"/"+s.Name, "err",
+		log.Warn("read the cluster's credentials for registries failed", "secret", s.Namespace+"/"+s.Name, "err",
 			err)
 	}
 	return out, logins

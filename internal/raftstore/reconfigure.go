@@ -197,7 +197,7 @@ func refuseLastVoter(all []raft.Server, id raft.ServerID) error {
 // LastVoter returns the error for a change that would leave the cluster without a voter.
 func LastVoter(id string) error {
 	return apierr.FailedPrecondition(
-		fmt.Errorf("%s is the only member that votes: first join another controld, "+
+		fmt.Errorf("%s is the only member that votes: first join another member, "+
 			"or give a standby a vote with `wherry cluster members promote`", id),
 		apierr.Violation{Type: "LAST_VOTER", Subject: "members/" + id})
 }

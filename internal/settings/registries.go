@@ -70,7 +70,7 @@ func CheckRegistry(host string, mirrors []string) error {
 	}
 	for i, m := range mirrors {
 		if !isMirrorURL(m) {
-			return fmt.Errorf("mirrors[%d] must be a URL without a login, such as https://mirror.home.arpa:5000", i)
+			return fmt.Errorf("mirrors[%d] must be a URL without credentials, such as https://mirror.home.arpa:5000", i)
 		}
 	}
 	return nil

@@ -133,7 +133,7 @@ var table = []setting{
 			return valid
 		}},
 	{registriesName, "", "YAML that maps a registry's HOST[:PORT] to `mirrors`, `ca`, `plain-http` and `skip-verify`",
-		"How the nodes reach image registries. Logins belong in the Secret `kube-system/wherry-registries`.",
+		"How the nodes reach image registries. Credentials belong in the Secret `kube-system/wherry-registries`.",
 		func(to *Settings, _ setting, text string) bool {
 			to.Registries = Registries(text)
 			_, err := to.Registries.Parse()
@@ -142,10 +142,12 @@ var table = []setting{
 	{"daily-image-check", "false", boolean,
 		"Whether Wherry asks the registries once a day for newer images of all workloads, as `wherry image outdated` does.",
 		flag(func(s *Settings) *bool { return &s.DailyImageCheck })},
-	{"alert-grace-period", "5m", "5s to 24h", "How long a problem must last before it causes an alert ([status.md](../guides/status.md#alerts)).",
+	{"alert-grace-period", "5m", "5s to 24h",
+		"How long a problem must last before it causes an alert ([status.md](../guides/status.md#alerts)).",
 		value(time.ParseDuration, func(s *Settings) *time.Duration { return &s.AlertGracePeriod })},
 	{"volume-snapshots", SnapshotsOnDemand, SnapshotsOnDemand + " or " + SnapshotsOn + " or " + SnapshotsOff,
-		"When Wherry installs the definitions of VolumeSnapshots and its class: on first use, now, or never ([snapshots.md](../guides/snapshots.md)).",
+		"When Wherry installs the definitions of VolumeSnapshots and its class: on first use, now, or never " +
+			"([snapshots.md](../guides/snapshots.md)).",
 		choice(func(s *Settings) *string { return &s.VolumeSnapshots })},
 	{"backup-schedule", "0 3 * * *", claims.Schedules,
 		"When the cluster's state and the claims are backed up, by default in the leader's time zone ([backup.md](../guides/backup.md)).",

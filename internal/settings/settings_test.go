@@ -140,7 +140,7 @@ func TestCheck(t *testing.T) {
 		"registries":          {`registries: '{docker.io: {mirrors: ["http://[fd00::1]:50/hub"]}, "a:50": {skip-verify: true}}'`, ""},
 		"registry as URL":     {`registries: '{"https://a.test": {}}'`, "https://a.test: name the registry as in an image's name"},
 		"mirror as host":      {`registries: '{docker.io: {mirrors: [a.test]}}'`, "docker.io: mirrors[0] must be a URL"},
-		"mirror with login":   {`registries: '{docker.io: {mirrors: ["https://u:p@a.test"]}}'`, "without a login"},
+		"mirror with login":   {`registries: '{docker.io: {mirrors: ["https://u:p@a.test"]}}'`, "without credentials"},
 		"registry's CA":       {`registries: '{a.test: {ca: ca.crt}}'`, "a.test: ca contains no PEM certificate"},
 		"registry's password": {`registries: '{a.test: {password: x}}'`, `unknown field "password"`},
 		"misspelt": {"node-monitor-grace: 10s",

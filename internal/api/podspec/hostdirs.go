@@ -98,7 +98,7 @@ func CheckDirectory(dir string) error {
 		return fmt.Errorf("%s must be an absolute path in its shortest form", dir)
 	}
 	if isSystemDirectory(dir) {
-		return fmt.Errorf("%s has files of the system, of a login or of Wherry; keep the data in a directory of their own", dir)
+		return fmt.Errorf("%s has files of the system, of a user account or of Wherry; keep the data in a directory of their own", dir)
 	}
 	return nil
 }

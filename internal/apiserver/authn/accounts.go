@@ -215,7 +215,7 @@ func (a *Accounts) keysOf(snap *store.Snapshot) (*satoken.KeySet, error) {
 	}
 	if seal.Is(r.Bytes) {
 		return nil, apierr.Unavailable("the keys for service account tokens are encrypted, " +
-			"and this controld has not received the data key yet; try again, or use another controld")
+			"and this member has not received the data key yet; try again, or use another member")
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -128,7 +128,7 @@ func Decode(b []byte) (*KeySet, error) {
 		return nil, fmt.Errorf("read the keys of tokens: %w", err)
 	}
 	if d.Format != format {
-		return nil, fmt.Errorf("read the keys for tokens: they have format %d, but this version supports only %d: upgrade this controld",
+		return nil, fmt.Errorf("read the keys for tokens: they have format %d, but this version supports only %d: upgrade this member",
 			d.Format, format)
 	}
 	s := newKeySet(nil)

@@ -8,21 +8,21 @@ import (
 	"strings"
 )
 
-// The variables of a login file that restic 0.14 does not read itself.
+// The variables of a credentials file that restic 0.14 does not read itself.
 const (
 	restUser     = "RESTIC_REST_USERNAME"
 	restPassword = "RESTIC_REST_PASSWORD"
 	hostKey      = "SSH_HOST_KEY"
 )
 
-// variables has the names that a login file may set, by the scheme of the address.
+// variables has the names that a credentials file may set, by the scheme of the address.
 var variables = map[string][]string{
 	schemeS3:   {"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION"},
 	schemeREST: {restUser, restPassword},
 	schemeSFTP: {hostKey},
 }
 
-// credentials is a parsed login file. key and cas are PEM.
+// credentials is a parsed credentials file. key and cas are PEM.
 type credentials struct {
 	values   url.Values
 	key, cas string
@@ -44,7 +44,7 @@ func parseCredentials(scheme, text string) (credentials, error) {
 		name, value := parseAssignment(line)
 		if !slices.Contains(variables[scheme], name) { // the line may be secret, so it is not quoted
 			return c, fmt.Errorf("%w: for %s, the file may have PEM blocks and lines NAME=VALUE "+
-				"with the names %s", ErrLoginFile, scheme, strings.Join(variables[scheme], ", "))
+				"with the names %s", ErrCredentialsFile, scheme, strings.Join(variables[scheme], ", "))
 		}
 		c.values.Add(name, value)
 	}
@@ -74,10 +74,10 @@ func (c *credentials) checkComplete(scheme string) error {
 	hasAccessKey := c.values.Has("AWS_ACCESS_KEY_ID") && c.values.Has("AWS_SECRET_ACCESS_KEY")
 	switch {
 	case scheme == schemeSFTP && c.key == "":
-		return fmt.Errorf("%w: SFTP needs a file with a private SSH key that has no passphrase", ErrLoginFile)
+		return fmt.Errorf("%w: SFTP needs a file with a private SSH key that has no passphrase", ErrCredentialsFile)
 	case scheme == schemeS3 && !hasAccessKey:
 		return fmt.Errorf("%w: S3 needs a file with the lines AWS_ACCESS_KEY_ID=… and "+
-			"AWS_SECRET_ACCESS_KEY=…", ErrLoginFile)
+			"AWS_SECRET_ACCESS_KEY=…", ErrCredentialsFile)
 	default:
 		return nil
 	}

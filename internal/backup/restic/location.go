@@ -15,7 +15,7 @@ import (
 type Location struct {
 	// Address is /DIRECTORY, NODE:/DIRECTORY, or an address of restic that begins with sftp:, s3: or rest:.
 	Address string `json:"address"`
-	// Login is the text of a login file: lines NAME=VALUE, and PEM blocks with an SSH key or with
+	// Login is the text of a credentials file: lines NAME=VALUE, and PEM blocks with an SSH key or with
 	// certificates of CAs.
 	Login string `json:"login,omitempty"`
 }
@@ -108,16 +108,16 @@ func parseURL(scheme, address string) (*url.URL, error) {
 	return u, nil
 }
 
-// ErrLoginFile marks the errors of Resolve that concern the login file.
-var ErrLoginFile = errors.New("--credentials-file")
+// ErrCredentialsFile marks the errors of Resolve that concern the credentials file.
+var ErrCredentialsFile = errors.New("--credentials-file")
 
 // Resolve validates what a user has entered. If the credentials for SFTP name no host key, Resolve adds the
 // keys that the server presents now, and returns their fingerprints.
-func Resolve(ctx context.Context, address, loginFile string) (l Location, fingerprints []string, err error) {
-	l = Location{Address: strings.TrimRight(address, "/"), Login: loginFile}
+func Resolve(ctx context.Context, address, credentialsFile string) (l Location, fingerprints []string, err error) {
+	l = Location{Address: strings.TrimRight(address, "/"), Login: credentialsFile}
 	if _, dir := l.Directory(); dir != "" {
-		if loginFile != "" {
-			return l, nil, fmt.Errorf("%w: a directory has no login", ErrLoginFile)
+		if credentialsFile != "" {
+			return l, nil, fmt.Errorf("%w: a directory needs no credentials", ErrCredentialsFile)
 		}
 		return l, nil, nil
 	}

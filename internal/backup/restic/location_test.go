@@ -34,7 +34,7 @@ func TestResolveRefuses(t *testing.T) {
 		{"a variable that runs a program", "rest:https://host/", "RESTIC_PASSWORD_COMMAND=secret", restUser},
 		{"half an access key", "s3:https://host/bucket", "AWS_ACCESS_KEY_ID=a", "AWS_SECRET_ACCESS_KEY"},
 		{"no SSH key", "sftp:me@host:/path", "", "private SSH key"},
-		{"credentials for a directory", "n1:/mnt", "secret", "has no login"},
+		{"credentials for a directory", "n1:/mnt", "secret", "needs no credentials"},
 	} {
 		_, _, err := Resolve(t.Context(), c.address, c.login)
 		if text := fmt.Sprint(err); !strings.Contains(text, c.want) || strings.Contains(text, "secret") {

@@ -13,7 +13,7 @@ import (
 type guardKind string
 
 const (
-	login       guardKind = "a login"
+	login       guardKind = "authentication"
 	allowList   guardKind = "an allow list"
 	denyList    guardKind = "a deny list"
 	certificate guardKind = "a check of client certificates"

@@ -108,17 +108,17 @@ func TestOpenUntilReplaced(t *testing.T) {
 		return middlewares() + ingress("app", "traefik", "/", annotations+"APP")
 	}
 	for _, tt := range []struct{ name, manifests, want, place, replacement string }{
-		{"policy of a route", envoy("SecurityPolicy", onRoute, "oidc: {}"), "a login by SecurityPolicy default/p", "APP", withLogin},
+		{"policy of a route", envoy("SecurityPolicy", onRoute, "oidc: {}"), "authentication by SecurityPolicy default/p", "APP", withLogin},
 		{"policy of a Gateway", envoy("SecurityPolicy", onGateway, envoyList), "range: 10.1.0.0/16", "GATEWAY", withList},
-		{"policy of a listener", envoy("SecurityPolicy", onGateway+", sectionName: web", "basicAuth: {}"), "a login", "GATEWAY",
+		{"policy of a listener", envoy("SecurityPolicy", onGateway+", sectionName: web", "basicAuth: {}"), "authentication", "GATEWAY",
 			"web.listener.wherry.dev/auth-url: 'http://auth.test/'"},
 		{"policy of an unknown kind", httpRoute("") + manifest("x.test/v1/GatePolicy", "p",
-			"targetRef: {group: gateway.networking.k8s.io, "+onRoute+"}, jwt: {}"), "a login", "APP", withLogin},
+			"targetRef: {group: gateway.networking.k8s.io, "+onRoute+"}, jwt: {}"), "authentication", "APP", withLogin},
 		{"ranges of a class", envoyProxy("loadBalancerSourceRanges: [10.1.0.0/16]"), "an allow list by EnvoyProxy", "GATEWAY",
 			"service.beta.kubernetes.io/load-balancer-source-ranges: 10.1.0.0/16"},
 		{"class in a tailnet", envoyProxy("loadBalancerClass: tailscale"), "a private address", "APP", withList},
 		{"Istio for a host", istio("targetRef: {" + onGateway + "}, action: CUSTOM, rules: [{to: [{operation: {hosts: ['*.test']}}]}]"),
-			"a login", "APP", withLogin},
+			"authentication", "APP", withLogin},
 		{"Istio at the backend", istio("selector: {matchLabels: {app: app}}, action: DENY, " +
 			"rules: [{from: [{source: {notRemoteIpBlocks: [10.1.0.0/16]}}]}]"), "an allow list", "APP", withList},
 		{"Cilium's ingress", gatewayClass("io.cilium/gateway-controller", "") +
@@ -131,7 +131,7 @@ func TestOpenUntilReplaced(t *testing.T) {
 		{"unread middleware", traefik(traefikRouter + "middlewares: x@file, "), "was not read", "APP", withLogin},
 		{"private entry point", traefik(traefikRouter + "entrypoints: vpn, "), "a private address", "APP", withList},
 		{"entry point by flag", traefik("") + workload("image: rancher/mirrored-library-traefik:3, "+
-			"args: [--entryPoints.web.http.middlewares=default-sso@kubernetescrd]", ""), "a login", "APP", withLogin},
+			"args: [--entryPoints.web.http.middlewares=default-sso@kubernetescrd]", ""), "authentication", "APP", withLogin},
 		{"entry point by file", traefik("") + workload("image: traefik", "volumes: [{name: v, configMap: {name: config}}]") +
 			manifest("v1/ConfigMap", "config", "traefik.yml: 'entryPoints: {web: {http: {middlewares: [default-lan@kubernetescrd]}}}'"),
 			"an allow list", "APP", withList},
@@ -141,7 +141,7 @@ func TestOpenUntilReplaced(t *testing.T) {
 		{"global allow list", nginxWith("whitelist-source-range: 10.1.0.0/16", ""), "range: 10.1.0.0/16", "APP", withList},
 		{"global deny list", nginxWith("block-cidrs: 10.1.0.0/16", ""), "a deny list", "APP", withDeny},
 		{"snippet", nginxWith("", nginx+"server-snippet: 'allow 10.1.0.0/16; deny all;', "), "range: 10.1.0.0/16", "APP", withList},
-		{"HAProxy", ingress("app", "haproxy", "/", "haproxy.org/auth-type: basic-auth, APP"), "a login", "APP", withLogin},
+		{"HAProxy", ingress("app", "haproxy", "/", "haproxy.org/auth-type: basic-auth, APP"), "authentication", "APP", withLogin},
 		{"controller's Service", nginxWith("", "") + manifest("v1/Service", "proxy",
 			"type: LoadBalancer, selector: {app: proxy}, loadBalancerSourceRanges: [10.1.0.0/16]"), "by Service", "APP", withList},
 		{"controller's NetworkPolicy", nginxWith("", "") + manifest("networking.k8s.io/v1/NetworkPolicy", "p",
@@ -205,7 +205,7 @@ func TestFindings(t *testing.T) {
 	}
 	sysctl := workload("image: a", "securityContext: {sysctls: [{name: net.ipv4.ip_forward, value: '1'}]}")
 	expectFindings(t, []findingCase{
-		{"list for a login", annotate(envoy("SecurityPolicy", onRoute, "oidc: {}"), "APP", withList), Open, "a login"},
+		{"list for a login", annotate(envoy("SecurityPolicy", onRoute, "oidc: {}"), "APP", withList), Open, "authentication"},
 		{"wider list", annotate(envoy("SecurityPolicy", onRoute, envoyList), "APP", nginx+"allowlist-source-range: 10.0.0.0/8"),
 			Open, "list"},
 		{"client certificates", envoy("ClientTrafficPolicy", onGateway, "tls: {clientValidation: {}}"), Open, "spec.tls.frontend"},

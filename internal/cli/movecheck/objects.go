@@ -93,7 +93,7 @@ func checkRendered(o *object, r *report) {
 	const remedy = "pass the output of `helm template`, `flux build` or `argocd app manifests` too, or use --from"
 	if isOneOf(o.resource, generators) {
 		if mentions(encode(o.spec()), "middleware auth-url source-range sourcerange securitypolic extensionref") {
-			r.add(NotChecked, o, "not rendered, and its values seem to have a login or an allow list; %s", remedy)
+			r.add(NotChecked, o, "not rendered, and its values seem to have authentication or an allow list; %s", remedy)
 		} else {
 			r.add(NotChecked, o, "not rendered; %s", remedy)
 		}

@@ -41,7 +41,7 @@ func TestSnippetsAndAnnotations(t *testing.T) {
 		{"included file", global("include /etc/nginx/lan.conf;"), Open, "a restriction"},
 		{"beside a rate limit", global("limit_req zone=a; location /admin { internal; }"), Open, "a restriction"},
 		{"closed path beside a list", global("location /a { allow 10.1.0.0/16; deny all; } location /b { deny all; }"), Open, "a restr"},
-		{"login", global("auth_request /auth;"), Open, "a login"},
+		{"login", global("auth_request /auth;"), Open, "authentication"},
 		{"headers", global(`# a; b\nadd_header A 'b; c'; location /ws { proxy_http_version 1.1; }`), Open, ""},
 		{"hash in a string", global("add_header A '#'; deny all;"), Open, "a restriction"},
 		{"plug-ins", nginxWith("plugins: gate", ""), Open, "a restriction"},
@@ -49,7 +49,7 @@ func TestSnippetsAndAnnotations(t *testing.T) {
 		{"about the backend", nginxWith("", nginx+"proxy-ssl-verify: 'on', "), Open, ""},
 		{"list for everybody", ingress("a", "haproxy", "/", "haproxy.org/allow-list: 0.0.0.0/0"), Open, ""},
 		{"NGINX's master", ingress("a", "nginx", "/", "nginx.org/mergeable-ingress-type: master, nginx.org/basic-auth-secret: s") +
-			ingress("b", "nginx", "/b", ""), Open, "default/b (a.test): has a login"},
+			ingress("b", "nginx", "/b", ""), Open, "default/b (a.test): has authentication"},
 		{"Cilium's own balancer", ingress("a", "cilium", "/", "ingress.cilium.io/loadbalancer-mode: dedicated"), Open, "a private"},
 		{"Gateway's inverted ranges", annotate(httpRoute(""), "GATEWAY", ciliumRangesPolicy+": deny, "+
 			"service.beta.kubernetes.io/load-balancer-source-ranges: 10.1.0.0/16"), Open, "admitted instead of refused"},
@@ -79,14 +79,15 @@ func TestPolicies(t *testing.T) {
 			{action: Deny, principal: {clientCIDRs: [0.0.0.0/0, '::/0']}}]}`), Open, "denylist-source-range: 10.1.5.0/24"},
 		{"one target of two is missing", envoy("SecurityPolicy", onRoute+"}, {kind: HTTPRoute, name: b", "oidc: {}"), NotChecked,
 			"HTTPRoute default/b"},
-		{"target without a group", httpRoute("") + manifest("x.test/v1/Gate", "p", "targetRef: {"+onRoute+"}, jwt: {}"), Open, "a login"},
+		{"target without a group", httpRoute("") + manifest("x.test/v1/Gate", "p", "targetRef: {"+onRoute+"}, jwt: {}"),
+			Open, "authentication"},
 		{"unknown words", httpRoute("") + manifest("x.test/v1/Gate", "p", "targetRef: {"+onRoute+"}, only: ann"),
 			NotChecked, "Gate default/p"},
 		{"Istio's path beside a list", istio("action: DENY, rules: [{from: [{source: {ipBlocks: [10.1.0.0/16]}}]}, " +
 			"{to: [{operation: {paths: [/admin]}}]}]"), Open, "a restriction"},
 		{"Istio admits all", istio("rules: [{}]"), Open, ""},
 		{"Istio admits nobody", istio(""), Open, "a restriction"},
-		{"Istio's tokens", istio("rules: [{from: [{source: {requestPrincipals: ['*']}}]}]"), Open, "a login"},
+		{"Istio's tokens", istio("rules: [{from: [{source: {requestPrincipals: ['*']}}]}]"), Open, "authentication"},
 		{"Istio's certificates", manifest("networking.istio.io/v1/VirtualService", "a", "gateways: [g]") +
 			manifest("networking.istio.io/v1/Gateway", "g", "selector: {a: b}, servers: [{tls: {mode: MUTUAL}}]"), Open, "certificates"},
 		{"Cilium refuses the world", nginxWith("", "") + manifest("cilium.io/v2/CiliumNetworkPolicy", "p",
@@ -139,13 +140,14 @@ func TestTraefik(t *testing.T) {
 		{"further entry point", on("a", "websecure") + on("b", "websecure,tunnel"), Open, "which the clients of tunnel do not reach"},
 		{"further private entry point", on("a", "websecure") + on("b", "websecure,vpn"), Open, ""},
 		{"parent", traefikRoute("a", "parentRefs: [{name: b}], routes: [{middlewares: [{name: sso}]}]") +
-			traefikRoute("b", "parentRefs: [{name: a}]"), Open, "default/b: has a login"},
+			traefikRoute("b", "parentRefs: [{name: a}]"), Open, "default/b: has authentication"},
 		{"missing parent", traefikRoute("b", "parentRefs: [{name: a}]"), Open, "was not read"},
-		{"middleware of a backend", traefikRoute("a", "routes: [{services: [{name: a, middlewares: [{name: sso}]}]}]"), Open, "a login"},
-		{"login in a file", inFile("basicAuth: {usersFile: a}"), Open, "a login"},
+		{"middleware of a backend", traefikRoute("a", "routes: [{services: [{name: a, middlewares: [{name: sso}]}]}]"),
+			Open, "authentication"},
+		{"login in a file", inFile("basicAuth: {usersFile: a}"), Open, "authentication"},
 		{"headers in a file", inFile("headers: {frameDeny: true}"), Open, ""},
 		{"variables", middlewares() + on("a", "web") + workload("image: traefik, envFrom: [{configMapRef: {name: c}}]", "") +
-			manifest("v1/ConfigMap", "c", "TRAEFIK_ENTRYPOINTS_WEB_HTTP_MIDDLEWARES: default-sso@kubernetescrd"), Open, "a login"},
+			manifest("v1/ConfigMap", "c", "TRAEFIK_ENTRYPOINTS_WEB_HTTP_MIDDLEWARES: default-sso@kubernetescrd"), Open, "authentication"},
 		{"default TLS options", on("a", "") + manifest("traefik.io/v1alpha1/TLSOption", "default",
 			"clientAuth: {clientAuthType: RequireAndVerifyClientCert}"), Open, "client certificates"},
 	})
@@ -160,13 +162,14 @@ func TestSuccessors(t *testing.T) {
 	hostless := traefikRoute("a", "routes: [{match: 'PathPrefix(`/`)', middlewares: [{name: lan}], services: [{name: app}]}]")
 	expectFindings(t, []findingCase{
 		{"public path", split(api, "/api", withLogin), Open, ""},
-		{"no login for the rest", split(api, "/api", ""), Open, "a login"},
-		{"another path", split(api, "/admin", withLogin), Open, "a login"},
-		{"prefix for an exact path", split(api, "/ping", withLogin), Open, "a login"},
-		{"outranked path", split(api+", priority: 1", "/api", withLogin), Open, "a login"},
-		{"protected path", split(api+", middlewares: [{name: sso}]", "/api", withLogin), Open, "a login"},
-		{"path with a key", split("match: 'Host(`a.test`) && PathPrefix(`/api`) && Header(`k`, `v`)'", "/api", withLogin), Open, "a login"},
-		{"all other paths", split("match: 'Host(`a.test`) && !PathPrefix(`/api`)'", "/api", withLogin), Open, "a login"},
+		{"no login for the rest", split(api, "/api", ""), Open, "authentication"},
+		{"another path", split(api, "/admin", withLogin), Open, "authentication"},
+		{"prefix for an exact path", split(api, "/ping", withLogin), Open, "authentication"},
+		{"outranked path", split(api+", priority: 1", "/api", withLogin), Open, "authentication"},
+		{"protected path", split(api+", middlewares: [{name: sso}]", "/api", withLogin), Open, "authentication"},
+		{"path with a key", split("match: 'Host(`a.test`) && PathPrefix(`/api`) && Header(`k`, `v`)'", "/api", withLogin),
+			Open, "authentication"},
+		{"all other paths", split("match: 'Host(`a.test`) && !PathPrefix(`/api`)'", "/api", withLogin), Open, "authentication"},
 		{"no host, replaced", hostless + ingress("a", "traefik", "/", withList), Open, ""},
 		{"no host, not replaced", hostless + ingress("a", "traefik", "/", ""), Open, "an allow list"},
 	})

@@ -165,7 +165,7 @@ func loginAnnotations(g guard) string {
 	server, err := url.Parse(g.server)
 	switch {
 	case err != nil || server.Host == "":
-		return "auth-url (a login server), or auth-type and auth-secret (passwords)"
+		return "auth-url (an authentication server), or auth-type and auth-secret (passwords)"
 	case g.forwards:
 		return "auth-url: " + server.Redacted() + ` and wherry.dev/auth-forward: "true"`
 	}

@@ -37,7 +37,7 @@ func (a *Scheduler) ConfigureBackups(
 		Settings: settings.Read(v.snap).Backup,
 	}
 	c := &candidate{view: v, report: &wherryv1.ConfigureBackupsResponse{}}
-	if field, err := c.resolve(ctx, r.GetAddress(), r.GetLogin()); err != nil {
+	if field, err := c.resolve(ctx, r.GetAddress(), r.GetCredentials()); err != nil {
 		return nil, apierr.InField(field, apierr.BadRequest("%v\nnothing was changed", err))
 	}
 	if r.GetValidateOnly() {
@@ -102,13 +102,13 @@ func (c *candidate) check(ctx context.Context) (exists bool, err error) {
 }
 
 // resolve sets c.Location from what the user has entered. With an error, it returns the request's field that is at fault.
-func (c *candidate) resolve(ctx context.Context, address, login string) (field string, err error) {
+func (c *candidate) resolve(ctx context.Context, address, credentials string) (field string, err error) {
 	if strings.TrimSpace(c.Passphrase) == "" || strings.ContainsAny(c.Passphrase, "\x00\n") {
 		return "passphrase", errors.New("the passphrase must be one line of text")
 	}
-	location, fingerprints, err := restic.Resolve(ctx, address, login)
-	if errors.Is(err, restic.ErrLoginFile) {
-		return "login", err
+	location, fingerprints, err := restic.Resolve(ctx, address, credentials)
+	if errors.Is(err, restic.ErrCredentialsFile) {
+		return "credentials", err
 	} else if err != nil {
 		return "address", err
 	}

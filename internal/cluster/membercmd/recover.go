@@ -16,10 +16,10 @@ import (
 
 func recoverCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "recover", Short: "Continue the cluster with this controld alone after a permanent loss of the majority", Args: cobra.NoArgs,
-		Long: "Continue the cluster with this controld alone when so many others are permanently lost that there is no majority. " +
+		Use: "recover", Short: "Continue the cluster with this member alone after a permanent loss of the majority", Args: cobra.NoArgs,
+		Long: "Continue the cluster with this member alone when so many others are permanently lost that there is no majority. " +
 			"The command shows this member's state and what may be lost, and asks for confirmation. " +
-			"controld must not be running here, and the lost controlds must never start again with their old data: " +
+			"controld must not be running here, and the lost members must never start again with their old data: " +
 			"they join again with `controld leave` and `controld join`. " +
 			"If several members survive, compare them with --show on each, recover the one with the highest last entry, " +
 			"and join the others again too.",

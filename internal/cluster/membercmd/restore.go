@@ -18,11 +18,11 @@ func restoreCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "restore FILE | --repository REPOSITORY", Short: "Restore a cluster from a backup, on a machine without data",
 		Args: cobra.MaximumNArgs(1),
-		Long: "Restore a cluster from a backup of `wherry cluster backup` when all its controlds are lost. This machine becomes its only " +
-			"controld, with the state, the CA and the keys from the backup. The command does not start controld. " +
-			"Nodes reconnect automatically if this machine has the address or name of a former controld. " +
-			"The other controlds join again with `controld leave` and `controld join`. " +
-			"Run it on one machine only, and never while any controld of the cluster is running. " +
+		Long: "Restore a cluster from a backup of `wherry cluster backup` when all its members are lost. This machine becomes its only " +
+			"member, with the state, the CA and the keys from the backup. The command does not start controld. " +
+			"Nodes reconnect automatically if this machine has the address or name of a former member. " +
+			"The other members join again with `controld leave` and `controld join`. " +
+			"Run it on one machine only, and never while any member of the cluster is running. " +
 			"It fails if the data directory already contains a cluster's data.\n\n" +
 			"With --repository, the state comes from the scheduled backups, which the command lists. " +
 			"The cluster restores its claims as their nodes join.",
@@ -34,7 +34,7 @@ func restoreCommand() *cobra.Command {
 		"file with the backup's passphrase, or - for standard input; default: prompt for it")
 	f.StringVar(&from.repository.Address, "repository", "",
 		"repository of the scheduled backups; a directory must be on this machine")
-	f.StringVar(&from.repository.LoginFile, "credentials-file", "", "file with the login for the repository")
+	f.StringVar(&from.repository.CredentialsFile, "credentials-file", "", "file with the credentials for the repository")
 	f.StringVar(&from.repository.At, "at", "",
 		"use the repository's last backups up to this time, or the state with this ID; default: the newest")
 	memberconfig.Bind(cmd, func(ctx context.Context, cfg memberconfig.Config, args []string) error {

@@ -21,7 +21,7 @@ func (c *Config) flags(cmd *cobra.Command) {
 		"network interface whose current IPv4 address is advertised, on a machine with several; advertise-address takes precedence")
 	f.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory for the cluster's state")
 	f.StringSliceVar(&c.ServerNames, "server-names", c.ServerNames, "additional names in the server certificate, "+
-		"such as a DNS name shared by all controlds; the first becomes the server in the kubeconfig")
+		"such as a DNS name shared by all members; the first becomes the server in the kubeconfig")
 	f.StringVar(&c.AdminKubeconfig, "admin-kubeconfig", c.AdminKubeconfig,
 		"the administrator's kubeconfig, which this member writes and renews; default: admin.kubeconfig beside the --config file")
 	f.StringVar(&c.PodCIDR, "pod-cidr", c.PodCIDR, "CIDR of the pods' addresses, IPv4 or IPv6, or one of each separated by a comma, "+
@@ -31,7 +31,7 @@ func (c *Config) flags(cmd *cobra.Command) {
 	f.StringVar(&c.ClusterDomain, "cluster-domain", c.ClusterDomain,
 		"DNS domain of services and pods, which cannot change after init; default: "+defaultDomain)
 	f.StringVar(&c.ListenAddress, "listen-address", c.ListenAddress, "IP address to listen on; default: all")
-	f.Uint16Var(&c.HTTPSPort, "https-port", c.HTTPSPort, "port of the Kubernetes API; must be the same on every controld")
+	f.Uint16Var(&c.HTTPSPort, "https-port", c.HTTPSPort, "port of the Kubernetes API; must be the same on every member")
 	f.Uint16Var(&c.GRPCPort, "grpc-port", c.GRPCPort, "port for gRPC, used by API clients, nodes and other members")
 	f.StringVar(&c.Lead, "lead", c.Lead, "normal, or last for a member on a slow device: "+
 		"it votes, but leads only while no other member can")

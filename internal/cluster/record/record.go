@@ -50,7 +50,7 @@ func Decode[T any](r *api.Record) (T, error) {
 		return s.Value, apierr.Internal(fmt.Errorf("record %s cannot be read: %w", r.Key, err))
 	}
 	if s.Format != Format {
-		return s.Value, apierr.Internal(fmt.Errorf("record %s has format %d, but this version supports only %d: upgrade this controld",
+		return s.Value, apierr.Internal(fmt.Errorf("record %s has format %d, but this version supports only %d: upgrade this member",
 			r.Key, s.Format, Format))
 	}
 	return s.Value, nil

@@ -19,8 +19,8 @@ import (
 // Repository selects a backup of the state among the scheduled backups.
 type Repository struct {
 	Address string
-	// LoginFile has the credentials for the repository, if it needs any.
-	LoginFile string
+	// CredentialsFile has the credentials for the repository, if it needs any.
+	CredentialsFile string
 	// At is the ID of the backup to use, or the time of the latest, as statefile.ParseTime takes it. Empty
 	// means the newest.
 	At string
@@ -34,11 +34,11 @@ func (r Repository) Read(ctx context.Context, machine string, passphrase []byte,
 	if err != nil {
 		return nil, err
 	}
-	login, err := statefile.Login(r.LoginFile)
+	credentials, err := statefile.Login(r.CredentialsFile)
 	if err != nil {
 		return nil, err
 	}
-	location, _, err := restic.Resolve(ctx, r.Address, login)
+	location, _, err := restic.Resolve(ctx, r.Address, credentials)
 	if err != nil {
 		return nil, err
 	}

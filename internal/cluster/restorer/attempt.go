@@ -114,7 +114,7 @@ func (a *attempt) advance(ctx context.Context) error {
 	case restorerecord.Undoing:
 		return a.awaitUndo()
 	default:
-		return fmt.Errorf("the restore is in the unknown phase %q: upgrade this controld", a.Phase)
+		return fmt.Errorf("the restore is in the unknown phase %q: upgrade this member", a.Phase)
 	}
 }
 

@@ -64,7 +64,7 @@ func receive(w io.Writer, stream wherryv1.Cluster_ExportStateClient, m Manifest)
 		}
 	}
 	if received <= m.Bytes {
-		return fmt.Errorf("the controld sent only %d of the %d bytes of its state: nothing was written, try again",
+		return fmt.Errorf("the member sent only %d of the %d bytes of its state: nothing was written, try again",
 			received, m.Bytes)
 	}
 	return nil
@@ -72,7 +72,7 @@ func receive(w io.Writer, stream wherryv1.Cluster_ExportStateClient, m Manifest)
 
 func manifestOf(m *wherryv1.StateManifest) (Manifest, error) {
 	if m.GetCreateTime() == nil || m.GetClusterId() == "" {
-		return Manifest{}, errors.New("the controld's response is not a backup: is controld a newer version?")
+		return Manifest{}, errors.New("the member's response is not a backup: does the member run a newer version?")
 	}
 	return Manifest{
 		Format: int(m.GetFormat()), Cluster: m.GetClusterId(), Revision: uint64(m.GetRevision()), Created: m.GetCreateTime().AsTime(),

@@ -332,6 +332,6 @@ func (m *Membership) keysOr(ctx context.Context, old []string) []string {
 
 func (m *Membership) recordRebuilt(ctx context.Context, old member.Member) error {
 	m.cfg.Log.Info("this member was rebuilt and votes again", "member", old.ID, "damage", old.Rebuilding)
-	const format = "controld %s had lost its data and was rebuilt from the other members as member %s: %s"
+	const format = "member %s had lost its data and was rebuilt from the other members as member %s: %s"
 	return m.cfg.Warn(ctx, "MemberRebuilt", fmt.Sprintf(format, old.Name, old.ID, old.Rebuilding))
 }

@@ -173,7 +173,7 @@ type login []string
 // Start implements smtp.Auth.
 func (l *login) Start(server *smtp.ServerInfo) (mechanism string, response []byte, err error) {
 	if !server.TLS {
-		const advice = "use port 587 or 465, or no login"
+		const advice = "use port 587 or 465, or no credentials"
 		return "", nil, fmt.Errorf("%s offers no TLS, so the password was not sent: %s", server.Name, advice)
 	}
 	if slices.Contains(server.Auth, "LOGIN") && !slices.Contains(server.Auth, "PLAIN") {

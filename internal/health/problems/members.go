@@ -85,7 +85,7 @@ func checkMembers(s *search) {
 				Aspect: aspectIssuer,
 				Reason: "IssuerUnreachable",
 				Since:  m.Since,
-				Cause:  "it cannot fetch the keys of an OpenID provider, so logins may fail: " + m.IssuerFailure,
+				Cause:  "it cannot fetch the keys of an OpenID provider, so authentication may fail: " + m.IssuerFailure,
 				Advice: "Start the provider, or correct the authentication-config. The member keeps trying",
 				Remedy: remedy.On(m.Name, "sudo journalctl -u controld -g OpenID"),
 			}))

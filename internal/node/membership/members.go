@@ -57,7 +57,7 @@ func (c *Members) accept(p pki.Peer, address string) error {
 	if slices.Contains(c.member.Removed, p.Key) {
 		if !slices.Contains(c.warned, p.Key) { // warn once: the member is dialled every few seconds
 			c.warned = append(c.warned, p.Key)
-			c.log.Warn("refused a controld that was removed from the cluster; "+
+			c.log.Warn("refused a member that was removed from the cluster; "+
 				"stop it and run `controld leave` there, then it can join again", "member", p.Name, "address", address)
 		}
 		return errRemovedMember

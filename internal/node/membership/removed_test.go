@@ -146,7 +146,7 @@ func TestRemovedMember(t *testing.T) {
 	restarted := &Members{file: c.MembershipFile(), log: slog.New(slog.NewTextHandler(&log, nil)), member: member}
 	refused(restarted)
 	refused(restarted)
-	if n := strings.Count(log.String(), "refused a controld that was removed from the cluster"); n != 2 ||
+	if n := strings.Count(log.String(), "refused a member that was removed from the cluster"); n != 2 ||
 		!strings.Contains(log.String(), "member=c2 address="+c2.addr) {
 		t.Errorf("two runs of noded logged\n%s", log.String())
 	}

@@ -91,7 +91,7 @@ type Config struct {
 	ShutdownGracePeriodCriticalPods string `json:"shutdown-grace-period-critical-pods"`
 	// Registries configures access to registries, by host[:port]. An entry replaces that of the cluster's
 	// setting. It can be set only in the file.
-	Registries map[string]registry `json:"registries" doc:"[mirrors, CAs and logins](../guides/images.md#registries) of this node"`
+	Registries map[string]registry `json:"registries" doc:"[mirrors, CAs and credentials](../guides/images.md#registries) of this node"`
 	// Devices names device files as resources that containers can request. It can be set only in the file.
 	Devices map[string]devices.Files `json:"devices" doc:"[device files](../guides/drivers.md#device-files) as resources"`
 

@@ -164,7 +164,7 @@ func (l *puller) neverPull(p *podRecord, c *container) {
 			l.useImage(p, c, img, fmt.Sprintf("Container image %q already present on machine", ref))
 			return
 		}
-		message += ", or was pulled with a login that this pod does not have in its imagePullSecrets"
+		message += ", or was pulled with credentials that this pod does not have in its imagePullSecrets"
 	}
 	c.pullFail = worse(c.pullFail, "ErrImageNeverPull", message, firstBackOff, lastBackOff)
 	p.event(corev1.EventTypeWarning, "ErrImageNeverPull", message)

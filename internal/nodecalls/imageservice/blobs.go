@@ -103,7 +103,7 @@ func (s *Peers) holder(ctx context.Context, node string, r *internalv1.FindImage
 	// A private image gets the same answer as a missing one, unless the request shares a login with it.
 	lacksLogin := len(has.GetLogins()) > 0 && len(holder.Logins) == 0
 	if has.GetId() == "" || lacksLogin {
-		return "", nil, apierr.New(apierr.ErrNotFound, "node %q has no image %q for these logins", node, r.GetReference())
+		return "", nil, apierr.New(apierr.ErrNotFound, "node %q has no image %q for these credentials", node, r.GetReference())
 	}
 	return has.GetId(), holder, nil
 }

@@ -41,7 +41,7 @@ func Addresses(list string) ([]string, error) {
 	all := strings.Split(list, ",")
 	for _, a := range all {
 		if host, port, err := net.SplitHostPort(a); err != nil || host == "" || port == "" {
-			return nil, fmt.Errorf("address %q: must be HOST:PORT of a controld, such as 10.0.0.1:7443", a)
+			return nil, fmt.Errorf("address %q: must be HOST:PORT of a member, such as 10.0.0.1:7443", a)
 		}
 	}
 	return all, nil
@@ -144,7 +144,7 @@ func leaderless(err error) bool {
 }
 
 // ErrNoStandbys is the error for a cluster that has not confirmed a request to join as a standby.
-var ErrNoStandbys = errors.New("the cluster's version does not support a standby: upgrade its controld first")
+var ErrNoStandbys = errors.New("the cluster's version does not support a standby: upgrade its members first")
 
 var errNotGRPC = errors.New("the server there does not speak gRPC: 6443 is the port of the Kubernetes API, " +
 	"and machines join at 7443, or at the configured grpc-port")
@@ -190,7 +190,7 @@ func reach(ctx context.Context, address string) (from netip.Addr, err error) {
 	switch {
 	case errors.As(err, &unknown):
 		return from, apierr.Unavailable(
-			"this machine cannot resolve the host name %q: use the controld's IP address, or add the name to DNS or /etc/hosts", host)
+			"this machine cannot resolve the host name %q: use the member's IP address, or add the name to DNS or /etc/hosts", host)
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return from, apierr.Unavailable(
 			"the machine is reachable, but nothing listens on port %s: is controld running there? See `systemctl status controld`", port)

@@ -39,7 +39,7 @@ func (t *Transport) CheckMove(ctx context.Context, id, listed, claimed string) e
 	if !t.stays(ctx, id, listed, claimed) {
 		return nil
 	}
-	return apierr.New(apierr.ErrConflict, "member %s is running at %s, but another controld also claims to be %s, at %s: %s",
+	return apierr.New(apierr.ErrConflict, "member %s is running at %s, but another process also claims to be %s, at %s: %s",
 		id, listed, id, claimed, twice)
 }
 

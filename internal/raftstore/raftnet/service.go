@@ -49,7 +49,7 @@ func (v *service) addressed(h *internalv1.RaftHeader) error {
 	case h.GetTo() != "" && h.GetTo() != own.ID:
 		return apierr.New(apierr.ErrConflict, "this is member %s, not %s", own.ID, h.GetTo())
 	case h.GetId() == own.ID:
-		return apierr.New(apierr.ErrConflict, "%s: %s at %s is another controld with this one's identity", twice, own.ID, h.GetAddress())
+		return apierr.New(apierr.ErrConflict, "%s: %s at %s is another process with this member's identity", twice, own.ID, h.GetAddress())
 	}
 	return nil
 }

@@ -36,7 +36,8 @@ func (r Requirement) condition(policy string) routes.Fault {
 	if r.Specific {
 		reason = reasonSpecific
 	}
-	return routes.Faultf(reason, "another implementation's policy has protected it, so nothing is served without a login or an allow list")
+	return routes.Faultf(reason,
+		"another implementation's policy has protected it, so nothing is served without authentication or an allow list")
 }
 
 // Requirements returns the requirements in a stored status, by the names of listeners. That of a route has the key "". Nothing

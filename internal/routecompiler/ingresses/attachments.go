@@ -208,7 +208,7 @@ func (b *gatewayBuilder) warnOfOpenListener(r *route, shared *routing.Route, lis
 		name      string
 		appliesOn func(*gateways.Listener) bool
 	}{
-		{"login", annotated(hasLogin)},
+		{"authentication", annotated(hasLogin)},
 		{"client certificates", checksCertificates},
 		{"allow list", annotated(func(r *routing.Route) bool { return len(r.Allow) > 0 })},
 		{"deny list", annotated(func(r *routing.Route) bool { return len(r.Deny) > 0 })},

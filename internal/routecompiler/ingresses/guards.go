@@ -30,8 +30,9 @@ type closure struct{ fault, remedy string }
 // prefix is that of its annotations.
 func formerPolicy(name, prefix string) *guard {
 	return &guard{unlessProtected: true, closure: closure{
-		fault:  "another implementation's policy has protected " + name + ", and nothing has replaced it",
-		remedy: "add a login or an allow list or, to admit everybody, the annotation " + prefix + "allowlist-source-range: 0.0.0.0/0,::/0",
+		fault: "another implementation's policy has protected " + name + ", and nothing has replaced it",
+		remedy: "add authentication or an allow list or, to admit everybody, the annotation " +
+			prefix + "allowlist-source-range: 0.0.0.0/0,::/0",
 	}}
 }
 
@@ -82,13 +83,14 @@ func (g *guard) addTo(r *routing.Route) closure {
 	own := &g.route
 	if hasLogin(own) {
 		if r.Source.Kind == routes.TCP || r.Source.Kind == routes.TLS {
-			return closure{g.name + " demands a login, which needs HTTP", "have the login set on the HTTP listeners only"}
+			return closure{g.name + " requires authentication, which needs HTTP", "have authentication set on the HTTP listeners only"}
 		}
 		if !loginsFit(own, r) {
-			return closure{g.name + " has a login, and another login applies too", "remove one of them, or use a listener without a login"}
+			return closure{g.name + " requires authentication, and a different authentication applies too",
+				"remove one of them, or use a listener without authentication"}
 		}
 		if own.BasicAuth != nil && matchesCredentials(r) { // the chosen backend would tell the route's author a password, bit by bit
-			return closure{g.name + " has a login, and the route matches the header Authorization", "remove that match"}
+			return closure{g.name + " requires authentication, and the route matches the header Authorization", "remove that match"}
 		}
 		r.BasicAuth = cmp.Or(own.BasicAuth, r.BasicAuth)
 		r.ExternalAuth = own.ExternalAuth

@@ -37,7 +37,7 @@ func TestRefusalIsOneSilentRequest(t *testing.T) {
 	id := digestOf(nil)
 	_, err := repositoryAt(t, b.host+"/app@"+id).digest(t.Context())
 	want := b.host + " refused the manifest app@" + id +
-		" without a login (429 Too Many Requests): wait for 1h0m0s, or use a login or a mirror"
+		" without credentials (429 Too Many Requests): wait for 1h0m0s, or use credentials or a mirror"
 	if diff := cmp.Diff(want, fmt.Sprint(err)); diff != "" {
 		t.Errorf("error (-want +got):\n%s", diff)
 	}

@@ -88,7 +88,7 @@ func newRefusal(resp *http.Response, what, login string) *refusal {
 }
 
 func (e *refusal) Error() string {
-	who := "without a login"
+	who := "without credentials"
 	remedy := "see the registry's log"
 	if e.login != "" {
 		who = "to " + e.login
@@ -98,13 +98,13 @@ func (e *refusal) Error() string {
 		return fmt.Sprintf("%s does not have %s (%d %s): check the image's name and tag, or import the image with `wherry image import`",
 			e.host, e.what, e.status, e.said)
 	case kind == apierr.ErrUnauthorized && e.login == "":
-		remedy = "check the image's name; if the image is private, name a Secret with a login for this registry in imagePullSecrets"
+		remedy = "check the image's name; if the image is private, name a Secret with credentials for this registry in imagePullSecrets"
 	case kind == apierr.ErrUnauthorized:
 		remedy = "check the image's name, the password, and that this user may read the repository"
 	case kind == apierr.ErrTooManyRequests && e.after > 0:
-		remedy = fmt.Sprintf("wait for %v, or use a login or a mirror", e.after)
+		remedy = fmt.Sprintf("wait for %v, or use credentials or a mirror", e.after)
 	case kind == apierr.ErrTooManyRequests:
-		remedy = "wait, or use a login or a mirror"
+		remedy = "wait, or use credentials or a mirror"
 	}
 	return fmt.Sprintf("%s refused %s %s (%d %s): %s", e.host, e.what, who, e.status, e.said, remedy)
 }

@@ -116,7 +116,8 @@ func TestTokenServiceAndRedirectAtPrivateAddresses(t *testing.T) {
 	b.cfg.Registries[tokens.host] = Registry{SkipVerify: true}
 	b.cfg.Registries[storage.host] = Registry{}
 	_, err = b.Pull(t.Context(), name)
-	failsWith(t, err, apierr.ErrUnauthorized, tokens.host+" refused a token for "+reg.host+"/team/app without a login", "imagePullSecrets")
+	failsWith(t, err, apierr.ErrUnauthorized, tokens.host+" refused a token for "+reg.host+"/team/app without credentials",
+		"imagePullSecrets")
 	_, err = b.Pull(t.Context(), name, Auth{Username: "me", Password: "wrong"})
 	failsWith(t, err, apierr.ErrUnauthorized, `to user "me"`, "the password")
 	for _, auth := range []Auth{me, {IdentityToken: "refresh"}, {RegistryToken: "lasting"}} {
@@ -260,7 +261,7 @@ func TestTooManyRequests(t *testing.T) {
 		}
 	})
 	_, err := b.Pull(t.Context(), b.host+"/app:1")
-	failsWith(t, err, apierr.ErrTooManyRequests, "wait for 6h0m0s, or use a login or a mirror")
+	failsWith(t, err, apierr.ErrTooManyRequests, "wait for 6h0m0s, or use credentials or a mirror")
 	began := time.Now()
 	if _, err := b.Pull(t.Context(), b.host+"/app:1"); err != nil || time.Since(began) < time.Second {
 		t.Errorf("after %v: %v", time.Since(began), err)

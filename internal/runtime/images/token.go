@@ -35,7 +35,7 @@ func (r *repository) login() string {
 	case !r.usedLogin():
 		return ""
 	case r.auth.Username == "":
-		return "a login with a token"
+		return "the holder of a token"
 	}
 	return fmt.Sprintf("user %q", r.auth.Username)
 }

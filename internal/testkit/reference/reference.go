@@ -25,7 +25,7 @@ func Root(t testing.TB) string {
 	return ""
 }
 
-// Page checks that docs/reference/NAME.md has the text. If WHERRY_UPDATE is set, it writes the file instead.
+// Page checks that NAME.md in docs/reference has the text. If WHERRY_UPDATE is set, it writes the file instead.
 func Page(t testing.TB, name, text string) {
 	t.Helper()
 	file := filepath.Join(Root(t), "docs", "reference", name+".md")

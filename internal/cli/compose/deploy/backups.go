@@ -46,7 +46,7 @@ func (c coverage) obstacle() string {
 	case behindLink:
 		return "its path has a symbolic link"
 	case ofSystem:
-		return "it may have files of the system or of a login"
+		return "it may have files of the system or of a user account"
 	default:
 		return ""
 	}

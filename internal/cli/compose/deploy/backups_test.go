@@ -43,7 +43,7 @@ func TestWhichMountsAreBackedUp(t *testing.T) {
 		{"through a link", "./link/sub:/d", "/data/sub, and pass that to --backup", nil},
 		{"the project's directory", ".:/d", "`--backup ", nil},
 		{"elsewhere", "/wherry-media:/d", "`--backup /wherry-media`", nil},
-		{"keys", "./.ssh:/d", "files of the system or of a login", nil},
+		{"keys", "./.ssh:/d", "files of the system or of a user account", nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newFixture(t)

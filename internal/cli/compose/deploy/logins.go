@@ -131,7 +131,7 @@ func (p *objectPlan) loginSupport() []translate.Object {
 		return nil
 	}
 	for _, repository := range p.logins.added {
-		p.found.warn("%s needs your Docker login, which the Secret %s/%s holds until `down`", repository, p.Namespace, loginsSecret)
+		p.found.warn("%s needs your Docker credentials, which the Secret %s/%s holds until `down`", repository, p.Namespace, loginsSecret)
 	}
 	labels := map[string]string{projects.ProjectLabel: p.scope.label()}
 	return []translate.Object{&corev1.Secret{

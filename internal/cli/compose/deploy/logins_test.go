@@ -42,7 +42,7 @@ func TestLoginGoesOnlyWhereItIsNeeded(t *testing.T) {
 	w.Engine.ConfigFile = config
 	w.must(w.project().Pull(t.Context(), w.load(file), PullOptions{}))
 	w.up(file, UpOptions{})
-	w.printed("registry.test/private needs your Docker login")
+	w.printed("registry.test/private needs your Docker credentials")
 	w.has("secrets", filesSecret, loginsSecret)
 	for _, path := range w.paths("pods/") {
 		if got := w.pod(path).Spec.ImagePullSecrets; (len(got) > 0) != strings.Contains(path, "secret") {

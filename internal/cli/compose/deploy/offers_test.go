@@ -29,7 +29,7 @@ func TestMiddlewareOfAnotherProject(t *testing.T) {
 	w.Name, w.Namespace = "shop", "shop"
 	w.decline()
 	w.refused(w.tryUp(shop, UpOptions{}), "")
-	for _, text := range []string{`middleware "sso" of project "login"`, `login server "http://sso.login.`} {
+	for _, text := range []string{`middleware "sso" of project "login"`, `authentication server "http://sso.login.`} {
 		if !strings.Contains(w.output.String(), text) {
 			t.Errorf("the question lacks %s:\n%s", text, &w.output)
 		}

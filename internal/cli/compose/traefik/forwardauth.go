@@ -45,7 +45,7 @@ func (d *reader) readForwardAuth(r *Route, o options) bool {
 	default:
 		r.auth = forwardAuth{url: u.String(), headers: strings.Join(headers, ",")}
 		if !d.ownHosts[u.Hostname()] {
-			r.Foreign = append(r.Foreign, fmt.Sprintf("requests to the login server %q", r.auth.url))
+			r.Foreign = append(r.Foreign, fmt.Sprintf("requests to the authentication server %q", r.auth.url))
 		}
 	}
 	return true
@@ -127,5 +127,5 @@ func (d *reader) dropForeignOutposts(routes []*Route) {
 
 func (d *reader) warnOfOutpost(r *Route) {
 	d.warn(r.Container, fmt.Sprintf("Traefik's router %s serves %s only for this project's hosts, and only with Host", r.Name, outpostPath),
-		"logins need no such router; sign out on authentik's own page")
+		"authentication needs no such router; sign out on authentik's own page")
 }
