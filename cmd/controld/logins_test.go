@@ -43,9 +43,9 @@ func checked[T any](v T, err error) func(*testing.T) T {
 	}
 }
 
-// manualExample returns the YAML example of docs/guides/users.md that has the given kind.
-func manualExample(t *testing.T, kind string) string {
-	for _, block := range strings.Split(string(checked(os.ReadFile("../../docs/guides/users.md"))(t)), "```") {
+// manualExample returns the YAML example of a page in docs that has the given kind.
+func manualExample(t *testing.T, page, kind string) string {
+	for _, block := range strings.Split(string(checked(os.ReadFile("../../docs/"+page))(t)), "```") {
 		if text, ok := strings.CutPrefix(block, "yaml\n"); ok && strings.Contains(text, "kind: "+kind+"\n") {
 			return text
 		}
@@ -81,7 +81,7 @@ func TestLogins(t *testing.T) {
 	t.Cleanup(provider.Close)
 	l.issuer = provider.URL
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: provider.Certificate().Raw})
-	file := strings.Replace(manualExample(t, "AuthenticationConfiguration"), "https://login.example.org",
+	file := strings.Replace(manualExample(t, "guides/openid-connect.md", "AuthenticationConfiguration"), "https://login.example.org",
 		fmt.Sprintf("%s\n    certificateAuthority: %q", l.issuer, ca), 1)
 	file += "- {issuer: {url: " + absentProvider + ", audiences: [wherry]}, claimMappings: {username: {claim: sub, prefix: a}}}\n"
 	h := newHost(t, "c1")
@@ -220,7 +220,7 @@ func (l *logins) badUsers(t *testing.T) {
 func (l *logins) impersonation(t *testing.T) {
 	l.lists(t, l.add(t, "alice", "edit", "default"), "default", "")
 	token := l.add(t, "deputy", "view", "kube-system")
-	l.post(t, "clusterroles", manualExample(t, "ClusterRole"))
+	l.post(t, "clusterroles", manualExample(t, "reference/users.md", "ClusterRole"))
 	l.bind(t, "pods-as-alice", "User", "deputy")
 	const pods = "/api/v1/namespaces/default/pods"
 	for _, c := range []struct{ as, path, refusal string }{

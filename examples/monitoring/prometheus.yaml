@@ -1,4 +1,4 @@
-# A small Prometheus that scrapes the members, the nodes, and the ports of pods that are named metrics. See docs/guides/monitoring.md.
+# A small Prometheus that scrapes the members, the nodes, and the ports of pods that are named metrics. See docs/reference/monitoring.md.
 apiVersion: v1
 kind: Namespace
 metadata: {name: monitoring}

@@ -137,11 +137,11 @@ func TestEveryReasonHasItsRemedyRun(t *testing.T) {
 		tested[match[1]] = true
 	}
 
-	_, table, _ := strings.Cut(readFile("../../docs/guides/status.md"), "| About | Reasons |\n")
+	_, table, _ := strings.Cut(readFile("../../docs/reference/problems.md"), "| About | Reasons |\n")
 	table, _, _ = strings.Cut(table, "\n\n")
 	listed := regexp.MustCompile("`([A-Z]\\w+)`").FindAllStringSubmatch(table, -1)
 	if len(listed) == 0 {
-		t.Fatal("docs/guides/status.md has no table of reasons")
+		t.Fatal("docs/reference/problems.md has no table of reasons")
 	}
 	for _, match := range listed {
 		if !tested[match[1]] {

@@ -14,7 +14,7 @@ import (
 )
 
 // statePrefixes has the beginnings of the annotations and finalizers in which Wherry keeps state on objects that users write.
-// docs/guides/gitops.md describes them.
+// docs/reference/migration.md describes them.
 var statePrefixes = []string{
 	claims.LocalDriver + "/",
 	"internal.wherry/",

@@ -118,10 +118,10 @@ func TestNoFindingOfAProjectHasKubernetesWords(t *testing.T) {
 			}
 		}
 	}
-	manual := string(must(os.ReadFile("../../../docs/guides/status.md")))
+	manual := string(must(os.ReadFile("../../../docs/reference/problems.md")))
 	rows := regexp.MustCompile(`(?m)^\| (pods|workloads) \|.*`).FindAllString(manual, -1)
 	if len(rows) != 2 {
-		t.Fatalf("docs/guides/status.md has the rows %q, want one for pods and one for workloads", rows)
+		t.Fatalf("docs/reference/problems.md has the rows %q, want one for pods and one for workloads", rows)
 	}
 	for _, match := range regexp.MustCompile("`([A-Z]\\w+)`").FindAllStringSubmatch(strings.Join(rows, ""), -1) {
 		if reason := match[1]; !covered[reason] && !covered[composeReasons[reason]] {

@@ -21,7 +21,7 @@ import (
 // testdata/problems.txt and a reason that the manual lists.
 func TestProblems(t *testing.T) {
 	want := openGolden(t, "problems.txt")
-	manual := string(must(os.ReadFile("../../../docs/guides/status.md")))
+	manual := string(must(os.ReadFile("../../../docs/reference/problems.md")))
 	for name, fault := range cases() {
 		t.Run(name, func(t *testing.T) {
 			found := slices.DeleteFunc(broken(t, fault).Problems(Everything, ""), Problem.GetSilenced)
@@ -40,7 +40,7 @@ func TestProblems(t *testing.T) {
 				t.Errorf("the problem lacks its remedy or its beginning: %v", p)
 			}
 			if !strings.Contains(manual, "`"+p.Reason+"`") {
-				t.Errorf("docs/guides/status.md lacks %s", p.Reason)
+				t.Errorf("docs/reference/problems.md lacks %s", p.Reason)
 			}
 		})
 	}
