@@ -125,7 +125,7 @@ func (c *clusterCommands) createToken(ctx context.Context, client wherryv1.Clust
 		text = joinCommand(strings.Join(addresses, ","), f.joinFlags(), text)
 	}
 	fmt.Fprintln(c.Out, text)
-	fmt.Fprintf(c.ErrOut, "token for the role %s, valid until %s\n", f.role, created.GetExpireTime())
+	fmt.Fprintf(c.ErrOut, "token for the role %s, valid until %s\n", f.role, prototime.Text(created.GetExpireTime()))
 	return nil
 }
 

@@ -121,12 +121,12 @@ var table = []setting{
 		networks(func(s *Settings) *Networks { return &s.ExternalIPs })},
 	{nodePortAddressesName, "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7", someNetworks,
 		"The addresses of a node, besides the advertised ones, at which node ports, load balancers and the ingress answer " +
-			"([network.md](../guides/network.md#a-node-with-several-addresses)).",
+			"([network.md](network.md#a-node-with-several-addresses)).",
 		networks(func(s *Settings) *Networks { return &s.NodePortAddresses })},
 	{"pod-network-clients", "", someNetworks, "The machines, besides the nodes, that may send packets to pods and cluster IPs.",
 		networks(func(s *Settings) *Networks { return &s.PodNetworkClients })},
 	{"dns-forward", "", "up to 64 entries such as home.arpa=192.168.1.1 or corp.example=10.8.0.1:5353, separated by commas",
-		"The resolvers that answer for a domain, instead of the nodes' own ([network.md](../guides/network.md#forwarding-by-domain)).",
+		"The resolvers that answer for a domain, instead of the nodes' own ([network.md](network.md#forwarding-by-domain)).",
 		func(to *Settings, _ setting, text string) bool {
 			to.DNSForward = DNSForward(text)
 			_, valid := to.DNSForward.Resolvers()
@@ -143,7 +143,7 @@ var table = []setting{
 		"Whether Wherry asks the registries once a day for newer images of all workloads, as `wherry image outdated` does.",
 		flag(func(s *Settings) *bool { return &s.DailyImageCheck })},
 	{"alert-grace-period", "5m", "5s to 24h",
-		"How long a problem must last before it causes an alert ([status.md](../guides/status.md#alerts)).",
+		"How long a problem must last before it causes an alert ([alerts.md](../guides/alerts.md)).",
 		value(time.ParseDuration, func(s *Settings) *time.Duration { return &s.AlertGracePeriod })},
 	{"volume-snapshots", SnapshotsOnDemand, SnapshotsOnDemand + " or " + SnapshotsOn + " or " + SnapshotsOff,
 		"When Wherry installs the definitions of VolumeSnapshots and its class: on first use, now, or never " +

@@ -91,9 +91,9 @@ type Config struct {
 	ShutdownGracePeriodCriticalPods string `json:"shutdown-grace-period-critical-pods"`
 	// Registries configures access to registries, by host[:port]. An entry replaces that of the cluster's
 	// setting. It can be set only in the file.
-	Registries map[string]registry `json:"registries" doc:"[mirrors, CAs and credentials](../guides/images.md#registries) of this node"`
+	Registries map[string]registry `json:"registries" doc:"[mirrors, CAs and credentials](images.md#registries) of this node"`
 	// Devices names device files as resources that containers can request. It can be set only in the file.
-	Devices map[string]devices.Files `json:"devices" doc:"[device files](../guides/drivers.md#device-files) as resources"`
+	Devices map[string]devices.Files `json:"devices" doc:"[device files](../guides/devices.md#device-files) as resources"`
 
 	path string
 	// ingressd is the path of that program, next to noded.
