@@ -12,7 +12,7 @@ MODULE = re.search(r"^module (\S+)", (ROOT / "go.mod").read_text(), re.M)[1]
 SOURCE = f"https://{MODULE}/blob/{os.environ.get('SITE_COMMIT') or 'HEAD'}/"
 
 LINK = re.compile(r"\]\(([^):#\s]+)(#[^)]*)?\)")
-NAMED_BY_FILE = re.compile(r"\[([\w-]+\.md)\]\(\1")  # such as [backup.md](backup.md)
+NAMED_BY_FILE = re.compile(r"\[[\w/-]+\.md\]\(([\w./-]+\.md)")  # such as [backup.md](../guides/backup.md)
 TABLE_ROW = re.compile(r"^ *\|.*", re.M)
 ITEM = re.compile(r"(?:[-*]|\d+\.) +")
 
@@ -40,17 +40,21 @@ def on_page_markdown(markdown, page, **_):
 
 
 def navigation():
-    """Returns a section for each heading of the index. A page is in the first section that links to it."""
+    """Returns a section for each heading of the index, with the pages that are listed below the heading."""
     sections = [{"Contents": "README.md"}]
-    seen = {"README.md"}
     for section in (DOCS / "README.md").read_text(encoding="utf-8").split("\n## ")[1:]:
-        pages = []
-        for file, _ in LINK.findall(section):
-            if file.endswith(".md") and not file.startswith("../") and file not in seen:
-                seen.add(file)
-                pages.append({short_title(DOCS / file): file})
-        sections.append({section.partition("\n")[0]: pages})
+        start, *groups = section.split("\n### ")
+        entries = listed_pages(start) + [{first_line(group): listed_pages(group)} for group in groups]
+        sections.append({first_line(section): entries})
     return sections
+
+
+def listed_pages(text):
+    return [{short_title(DOCS / file): file} for file, _ in LINK.findall(text)]
+
+
+def first_line(text):
+    return text.partition("\n")[0]
 
 
 def short_title(file):
