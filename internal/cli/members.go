@@ -119,8 +119,8 @@ func (c *clusterCommands) membersRemove() *cobra.Command {
 		Long: "Remove a member from the cluster. Its certificate is no longer accepted, and it no " +
 			"longer has a vote. If it is the leader, another member takes over first. The command fails " +
 			"if the remaining members would have no majority.\n\n" +
-			"A machine whose disk was lost need not be removed: `controld join` with the same name " +
-			"replaces it.",
+			"A machine whose disk was lost need not be removed. To replace it, run the line that " +
+			"`wherry cluster token create --role control --replace NAME --print-join-command` prints.",
 		Example: "  # c3 is permanently lost\n  wherry cluster members remove c3",
 		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
 			if err := removeMember(ctx, client, args[0]); err != nil {

@@ -12,6 +12,10 @@ import (
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
 )
 
+// RejoinLine names the command with which a member joins again under its name, as in docs/guides/replace-machine.md.
+const RejoinLine = "the line that `wherry cluster token create --role control --replace NAME --print-join-command` " +
+	"prints on a working member"
+
 // Leave sets a stopped member's data aside, whether or not they are readable.
 func Leave(dataDir string, out io.Writer) error {
 	dir := Dir(dataDir)
@@ -44,6 +48,7 @@ func Leave(dataDir string, out io.Writer) error {
 	if err := errors.Join(atomicfile.Sync(former), atomicfile.Sync(dataDir)); err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(out, "the member's data, with the cluster's keys and Secrets, are now in %s\nnext: controld join\n", former)
+	_, err = fmt.Fprintf(out, "the member's data, with the cluster's keys and Secrets, are now in %s\n"+
+		"to join again, run %s\n", former, RejoinLine)
 	return err
 }

@@ -144,5 +144,5 @@ func lost(err error) error {
 		return err
 	}
 	return fmt.Errorf("%w; controld cannot repair this file: run `controld leave`, which sets the data aside, and then "+
-		"`controld join` under the same name, or `wherry cluster restore FILE` if no other member is left", err)
+		"%s, or `wherry cluster restore FILE` if no other member is left", err, RejoinLine)
 }

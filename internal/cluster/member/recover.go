@@ -47,8 +47,7 @@ func (m Member) Recover(dataDir string, keys *pki.KeyPair, address string, ask f
 		return err
 	}
 	_, err = fmt.Fprintf(out, "done: member %s is now the only member of the cluster; revisions continue from %d\nnext: start controld "+
-		"here; then run `controld leave` on the other members, and join them again with a token from `wherry cluster token create "+
-		"--role control`\n", m.ID, revision)
+		"here; then, on each other member, run `controld leave` and %s\n", m.ID, revision, RejoinLine)
 	return err
 }
 

@@ -20,7 +20,7 @@ func recoverCommand() *cobra.Command {
 		Long: "Continue the cluster with this member alone when so many others are permanently lost that there is no majority. " +
 			"The command shows this member's state and what may be lost, and asks for confirmation. " +
 			"controld must not be running here, and the lost members must never start again with their old data: " +
-			"they join again with `controld leave` and `controld join`. " +
+			"they join again with `controld leave` and " + member.RejoinLine + ". " +
 			"If several members survive, compare them with --show on each, recover the one with the highest last entry, " +
 			"and join the others again too.",
 		Example: "  systemctl stop controld && controld recover && systemctl start controld\n  controld recover --show",

@@ -21,7 +21,7 @@ func restoreCommand() *cobra.Command {
 		Long: "Restore a cluster from a backup of `wherry cluster backup` when all its members are lost. This machine becomes its only " +
 			"member, with the state, the CA and the keys from the backup. The command does not start controld. " +
 			"Nodes reconnect automatically if this machine has the address or name of a former member. " +
-			"The other members join again with `controld leave` and `controld join`. " +
+			"The other members join again with `controld leave` and " + member.RejoinLine + ". " +
 			"Run it on one machine only, and never while any member of the cluster is running. " +
 			"It fails if the data directory already contains a cluster's data.\n\n" +
 			"With --repository, the state comes from the scheduled backups, which the command lists. " +

@@ -51,8 +51,7 @@ func Cluster(b *statefile.Backup, to Target, out io.Writer) error {
 		fmt.Fprintf(out, "an administrator's kubeconfig is %s\n", to.Admin.File)
 	}
 	others := cmp.Or(strings.Join(r.Others, ", "), "none")
-	_, err = fmt.Fprintf(out, "next: start controld; then join the other members (formerly: %s) again "+
-		"with a token from `wherry cluster token create --role control`\n", others)
+	_, err = fmt.Fprintf(out, "next: start controld; then join the other members (formerly: %s) again with %s\n", others, member.RejoinLine)
 	return err
 }
 

@@ -97,7 +97,9 @@ func cleanData(c nodeconfig.Config, own *local.Driver, also Extras, out io.Write
 		if err := removeFiles(c.DataDir, nodeconfig.IdentityFiles()); err != nil {
 			return err
 		}
-		fmt.Fprintf(out, "this machine has left its cluster, and kept the data of claims in %s; next: noded join\n", c.VolumeDir)
+		fmt.Fprintf(out, "this machine has left its cluster, and kept the data of claims in %s; to join again, run the line that "+
+			"`wherry cluster token create --role node --replace NAME --print-join-command` prints on a member "+
+			"(--role control if this machine is to be a member too)\n", c.VolumeDir)
 		return nil
 	default:
 		fmt.Fprintf(out, "kept %s and %s; `noded clean --data` removes them, except for the data of claims\n", c.DataDir, c.LogDir)
