@@ -116,7 +116,7 @@ func TestReference(t *testing.T) {
 	}
 	const name = `^([a-z]+\.)?wherry\.dev/[A-Za-z-]+$`
 	Page(t, "annotations", "# Annotations, labels, taints, conditions and finalizers\n\n"+
-		"[annotations.md](../guides/rollouts.md) and [ingress.md](ingress.md#annotations) explain the annotations that you set, "+
+		"[rollouts.md](rollouts.md) and [ingress.md](ingress.md#annotations) explain the annotations that you set, "+
 		"including the supported annotations of ingress-nginx. Wherry writes the others.\n\n"+
 		table("name", func(c constant) bool { return regexp.MustCompile(name).MatchString(c.value) }, name))
 	Page(t, "files", "# Files\n\nMost of these paths are the defaults of settings. "+
