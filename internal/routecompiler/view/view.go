@@ -209,8 +209,12 @@ func (o *objects) Lookup(key api.Key) api.Object {
 	return nil
 }
 
+// decode returns the same object for all references to a record, whether or not the codec caches it.
 func (o *objects) decode(r *api.Record) api.Object {
 	v := version{r.Key, r.Revision}
+	if obj, done := o.decoded[v]; done {
+		return obj
+	}
 	obj := o.known[v]
 	if obj == nil {
 		var err error
