@@ -3,6 +3,7 @@ package proxy
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net"
@@ -29,8 +30,19 @@ var errAuthLoop = errors.New("the URL leads to a route that needs external authe
 // authPoolKey separates the connections to the servers of external authentication. A connection that one route was allowed to
 // open must not serve a route that has merely arrived at the same name, as by $host, or through another Gateway.
 type authPoolKey struct {
-	toService bool
-	gateway   routing.Source
+	service serviceID
+	gateway routing.Source
+}
+
+// serviceID is a digest of the addresses in the cluster that a route's auth-url may reach.
+type serviceID [sha256.Size]byte
+
+func newServiceID(addresses []netip.Addr) serviceID {
+	var text []byte
+	for _, a := range addresses {
+		text = append(a.AppendTo(text), ' ')
+	}
+	return sha256.Sum256(text)
 }
 
 func (p *Proxy) authTransport(k authPoolKey) (*http.Transport, error) {
@@ -176,7 +188,7 @@ func (a *authenticator) authResponse() (*http.Response, error) {
 		return nil, errors.New("malformed URL or method") // err would log the client's query
 	}
 	req.Header = a.authHeader()
-	transport, err := a.proxy.authTransport(authPoolKey{len(allowed.service) > 0, own})
+	transport, err := a.proxy.authTransport(authPoolKey{a.sel.route.authService, own})
 	if err != nil {
 		return nil, err
 	}

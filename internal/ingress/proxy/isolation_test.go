@@ -65,6 +65,7 @@ func TestAuthURLReachesOnlyItsService(t *testing.T) {
 	b.Apply(cfg)
 	equal(t, "another Service", b.get("http://a.test/other").result(), "500")
 	equal(t, "its Service", b.get("http://a.test/service").result(), "web")
+	equal(t, "another Service, while a connection is idle", b.get("http://a.test/other").result(), "500")
 	equal(t, "no Service, while a connection is idle", b.get("http://a.test/outside").result(), "500")
 	cfg.Options.ClusterNetworks = networks("10.0.0.0/8")
 	b.Apply(cfg)

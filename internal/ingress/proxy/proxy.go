@@ -99,7 +99,8 @@ func (p *Proxy) Apply(cfg routing.Config) {
 	next := newTable(cfg, old)
 	p.table.Store(next)
 	p.sockets.sync()
-	p.auth.retain(func(k authPoolKey) bool { return next.hasGateway(k.gateway) })
+	services := next.authServices()
+	p.auth.retain(func(k authPoolKey) bool { return services[k.service] && next.hasGateway(k.gateway) })
 	p.passwords.Retain(next.passwordNamespaces())
 	for to, e := range old.endpoints {
 		if next.endpoints[to] == nil {

@@ -48,6 +48,7 @@ type route struct {
 	regexp      *expression
 	unavailable string
 	protection  [sha256.Size]byte // see hashProtection; zero unless the route protects
+	authService serviceID         // zero without ExternalAuth
 	canary      *canary
 	values      []valueMatch
 	turn        atomic.Uint64 // see nextShare
@@ -196,6 +197,9 @@ func newRoute(host string, spec *routing.Route, expressions *expressionCache) *r
 	r.turn.Store(rand.Uint64())
 	if !slices.Contains(protocols[:], spec.Protocol) && spec.Protocol != routing.AutoHTTP {
 		r.unavailable = "unsupported protocol " + string(spec.Protocol)
+	}
+	if spec.ExternalAuth != nil {
+		r.authService = newServiceID(spec.ExternalAuth.Addresses)
 	}
 	if r.protects() {
 		r.protection = r.hashProtection()
@@ -403,6 +407,19 @@ func (t *table) keyPair(prefix, name string) (key string, pair *routing.KeyPair)
 		return "", nil
 	}
 	return h.KeyPair, t.config.KeyPairs[h.KeyPair]
+}
+
+// authServices returns the Services that routes ask for external authentication.
+func (t *table) authServices() map[serviceID]bool {
+	services := map[serviceID]bool{}
+	for _, h := range t.hosts {
+		for _, r := range h.allRoutes() {
+			if r.ExternalAuth != nil {
+				services[r.authService] = true
+			}
+		}
+	}
+	return services
 }
 
 // passwordNamespaces returns the namespaces that have a route with basic authentication.

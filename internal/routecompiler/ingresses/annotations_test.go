@@ -202,3 +202,23 @@ func TestClientCannotChooseTheAuthServer(t *testing.T) {
 	c.ingress("a/x", "x/ web", "*.x/ web", "/ web", "auth-url: https://$host/auth")
 	c.expect("[] />503\n*.x[a] />503\nx[a] />a/web", "a/x: host *.x answer 503", "a/x: catch-all host answer 503")
 }
+
+func TestClientCannotChooseTheAuthServer(t *testing.T) {
+	for _, tt := range []struct {
+		template string
+		valid    bool
+	}{
+		{"http:/${request_uri}auth.a.svc/", false},
+		{"http:/${request_uri}@auth.a.svc/", false},
+		{"http:${request_uri}/auth.a.svc/", false},
+		{"http:$request_uri${request_uri}auth.a.svc/", false},
+		{"http://auth.$scheme.svc/", false},
+		{"$scheme://auth.${scheme}.svc/", false},
+		{"$scheme://auth.a.svc:9091$request_uri", true},
+		{"${scheme}://$host/auth?rd=$scheme://$http_host$request_uri", true},
+	} {
+		if err := readAuthURL(&options{}, tt.template); (err == nil) != tt.valid {
+			t.Errorf("%s: got the error %v; want it valid: %v", tt.template, err, tt.valid)
+		}
+	}
+}

@@ -137,17 +137,18 @@ const (
 // example parses a URL after it has replaced the variables by examples of their values.
 func example(v string) (*url.URL, error) {
 	err := text(new(string), v)
+	if scheme, rest, _ := strings.Cut(v, ":"); scheme == "$scheme" || scheme == "${scheme}" {
+		v = "https:" + rest // anywhere else, $scheme is a text that the client chooses
+	}
 	v = variable().ReplaceAllStringFunc(v, func(name string) string {
 		name = strings.Trim(name, "${}")
 		switch {
 		case !slices.Contains(strings.Fields(routing.Variables), name):
 			err = errors.New("may contain only the variables $" + strings.ReplaceAll(routing.Variables, " ", ", $"))
-		case name == "scheme":
-			return "https"
 		case name == "host":
 			return matchedHost
 		case name == "request_uri":
-			return "/"
+			return "///" // a path after the host; before the host, as in http:/$request_uri, it leaves the URL without a host
 		}
 		return clientsHost
 	})
