@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -42,6 +43,7 @@ type Checker struct {
 type share struct {
 	queues [64]chan struct{} // a client always waits in the same queue
 	turn   chan struct{}     // the head of each queue waits here
+	active atomic.Int32      // counts the checks and pauses in progress; leaves zero only under Checker.mu
 
 	mu       sync.Mutex
 	verified map[[sha256.Size]byte]bool
@@ -58,15 +60,15 @@ func NewChecker() *Checker {
 	}
 }
 
-// Retain forgets all other namespaces.
+// Retain forgets all other namespaces. An active share stays until a later call: a second share would give its namespace a second slot.
 func (c *Checker) Retain(namespaces map[string]bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.shares, func(namespace string, _ *share) bool { return !namespaces[namespace] })
+	maps.DeleteFunc(c.shares, func(namespace string, s *share) bool { return !namespaces[namespace] && s.active.Load() == 0 })
 }
 
-// share returns the share of a namespace, which it creates at the first call.
-func (c *Checker) share(namespace string) *share {
+// join returns the share of a namespace, which it creates at the first call. The caller must leave the share.
+func (c *Checker) join(namespace string) *share {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.shares[namespace]
@@ -77,8 +79,11 @@ func (c *Checker) share(namespace string) *share {
 		}
 		c.shares[namespace] = s
 	}
+	s.active.Add(1)
 	return s
 }
+
+func (s *share) leave() { s.active.Add(-1) }
 
 // Check reports whether a password is the user's. users maps names to hashes, and belongs to the namespace.
 func (c *Checker) Check(
@@ -87,7 +92,8 @@ func (c *Checker) Check(
 	if len(users) == 0 || len(password) > maxPassword {
 		return false, nil
 	}
-	s := c.share(namespace)
+	s := c.join(namespace)
+	defer s.leave()
 	hash, known := users[user]
 	id := sha256.Sum256([]byte(c.salt + hash + "\x00" + password))
 	if known && s.isVerified(id) {
@@ -121,9 +127,11 @@ func (c *Checker) Check(
 		s.remember(id)
 	}
 	// Correct passwords pause too, since a namespace can have more of them than are remembered.
+	s.active.Add(1)
 	time.AfterFunc(min(3*time.Since(start), maxPause), func() {
 		<-c.cpu
 		<-s.turn
+		s.leave()
 	})
 	return correct, nil
 }

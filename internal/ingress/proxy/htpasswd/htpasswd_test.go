@@ -88,7 +88,7 @@ func TestGuessesNeitherBurnTheCPUNorLockOthersOut(t *testing.T) {
 		var computed, busy atomic.Int32
 		c, users := slowChecker(&computed), map[string]string{"ann": "right"}
 		queue := func(ip netip.Addr) uint64 {
-			return maphash.Comparable(c.seed, netip.PrefixFrom(ip, 32)) % uint64(len(c.share("a").queues))
+			return maphash.Comparable(c.seed, netip.PrefixFrom(ip, 32)) % uint64(len(new(share).queues))
 		}
 		attacker := netip.MustParseAddr("192.0.2.1")
 		user := attacker
@@ -159,6 +159,7 @@ func TestOneNamespaceEvictsNoOthersPasswords(t *testing.T) {
 		for i := range maxVerified + 1 {
 			login("hostile", fmt.Sprint(i))
 		}
+		time.Sleep(maxPause)
 		computed.Store(0)
 		c.Retain(map[string]bool{"shop": true})
 		login("shop", "right")
@@ -166,4 +167,33 @@ func TestOneNamespaceEvictsNoOthersPasswords(t *testing.T) {
 			t.Errorf("%d hashes were computed and %d namespaces are remembered, want 0 and 1", computed.Load(), len(c.shares))
 		}
 	})
+}
+
+func TestForgottenNamespaceGetsNoSecondSlot(t *testing.T) {
+	for _, tt := range []struct {
+		name  string
+		after time.Duration
+	}{{"during a check", cost / 2}, {"during the pause", 2 * cost}} {
+		t.Run(tt.name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				var computed atomic.Int32
+				c := slowChecker(&computed)
+				guess := func() {
+					if _, err := c.Check(t.Context(), "a", netip.IPv6Loopback(), map[string]string{"ann": "a"}, "ann", "b"); err != nil {
+						t.Error(err)
+					}
+				}
+				var wg sync.WaitGroup
+				wg.Go(guess)
+				time.Sleep(tt.after)
+				c.Retain(nil)
+				wg.Go(guess)
+				time.Sleep(cost)
+				if n := len(c.cpu); n != 1 {
+					t.Errorf("the namespace has %d slots, want 1", n)
+				}
+				wg.Wait()
+			})
+		})
+	}
 }
