@@ -174,8 +174,8 @@ func (h *host) allRoutes() []*route {
 
 func newRoute(host string, spec *routing.Route, expressions *expressionCache) *route {
 	r := &route{Route: spec, host: host, path: spec.Path, unavailable: spec.Unavailable, canary: newCanary(spec.Canary)}
-	if p, err := urlpath.Parse(spec.Path); err == nil {
-		r.path = p.Decoded
+	if decoded, err := urlpath.Decoded(spec.Path); err == nil {
+		r.path = decoded
 	}
 	if spec.Match != routing.Exact {
 		r.path = strings.TrimSuffix(r.path, "/")

@@ -45,15 +45,33 @@ func Parse(raw string) (Path, error) {
 	if isNormal(raw) {
 		return Path{Escaped: raw, Decoded: raw}, nil
 	}
-	escaped, err := normaliseEscapes(raw)
+	escaped, err := normalise(raw)
 	if err != nil {
 		return Path{}, err
 	}
+	return newPath(escaped)
+}
+
+// Decoded returns the Decoded form of a configured path, without the cost of its readings. The path of a request needs Parse.
+func Decoded(raw string) (string, error) {
+	if isNormal(raw) {
+		return raw, nil
+	}
+	escaped, err := normalise(raw)
+	return decode(escaped), err
+}
+
+// normalise returns the Escaped form of a path.
+func normalise(raw string) (string, error) {
+	escaped, err := normaliseEscapes(raw)
+	if err != nil {
+		return "", err
+	}
 	resolved, ok := resolveDots(mergeSlashes(escaped))
 	if !ok {
-		return Path{}, errClimbs
+		return "", errClimbs
 	}
-	return newPath(resolved)
+	return resolved, nil
 }
 
 // Unmerged is like Parse, but preserves empty segments, as in the key of an S3 object. It reports false if the path has
