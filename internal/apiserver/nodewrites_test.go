@@ -425,6 +425,16 @@ func TestNodeCannotProlongADeletion(t *testing.T) {
 	eviction := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: "p"}, DeleteOptions: &decades}
 	_, err := c.api.Create(t.Context(), node("n1"), c.at("pods", "demo", "p", "eviction"), eviction, api.WriteOptions{})
 	wants(t, err, apierr.ErrForbidden, "")
+	for _, o := range []metav1.DeleteOptions{
+		{PropagationPolicy: new(metav1.DeletePropagationForeground)},
+		{PropagationPolicy: new(metav1.DeletePropagationOrphan)},
+		{OrphanDependents: new(true)}, //nolint:staticcheck // old clients send it
+	} {
+		wants(t, asNode.Delete(t.Context(), key, o), apierr.ErrForbidden, "")
+		eviction.DeleteOptions = &o
+		_, err = c.api.Create(t.Context(), node("n1"), c.at("pods", "demo", "p", "eviction"), eviction, api.WriteOptions{})
+		wants(t, err, apierr.ErrForbidden, "")
+	}
 	wants(t, asNode.Delete(t.Context(), key, grace(30)), nil, "")
 	wants(t, asNode.Delete(t.Context(), key, grace(0)), nil, "")
 }

@@ -7,6 +7,7 @@ import (
 	"context"
 	"strings"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -201,3 +202,15 @@ func (c Chain) Release(r *Request) ([]store.Change, error) {
 
 // createsObject reports whether the request creates the object itself, and not one of its subresources.
 func (r *Request) createsObject() bool { return r.Operation == Create && r.Subresource == "" }
+
+// deletesWithFinalizer reports whether the request is a delete whose options add a finalizer, which waits for the object's dependents.
+func (r *Request) deletesWithFinalizer() bool {
+	o, ok := r.Options.(*metav1.DeleteOptions)
+	if !ok {
+		return false
+	}
+	if o.PropagationPolicy != nil {
+		return *o.PropagationPolicy != metav1.DeletePropagationBackground
+	}
+	return o.OrphanDependents != nil && *o.OrphanDependents //nolint:staticcheck // old clients send it
+}

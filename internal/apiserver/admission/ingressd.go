@@ -11,7 +11,7 @@ import (
 )
 
 // restrictIngressd limits ingressd's token, which root on a node has. It cannot write Events in another's name, nor ingressd's key,
-// since a new key restarts ingressd on all nodes.
+// since a new key restarts ingressd on all nodes. Nor can it delay the deletion of a namespace or of another object.
 func restrictIngressd(r *Request) error {
 	if r.User.Name != "system:serviceaccount:"+routing.Namespace+":"+routing.Name {
 		return nil
@@ -21,6 +21,13 @@ func restrictIngressd(r *Request) error {
 	}
 	if secret, ok := cmp.Or(r.Object, r.Old).(*corev1.Secret); ok && secret.Name == routing.KeySecret {
 		return apierr.Forbidden("secrets", secret.Name, errors.New("only the cluster and its administrators may write ingressd's key"))
+	}
+	if o := r.Object; o != nil && len(o.GetFinalizers())+len(o.GetOwnerReferences()) > 0 {
+		return apierr.Forbidden(r.Kind.KeyResource(), o.GetName(), errors.New("ingressd may not set finalizers or owner references"))
+	}
+	if r.deletesWithFinalizer() {
+		return apierr.Forbidden(r.Kind.KeyResource(), r.Old.GetName(),
+			errors.New("ingressd may not delete with the propagationPolicy Foreground or Orphan"))
 	}
 	return nil
 }

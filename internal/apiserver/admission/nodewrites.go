@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -109,6 +110,9 @@ func RestrictNode(r *Request) error {
 	w, ok := findNodeWrite(resource, r.Operation)
 	if !ok {
 		return refuse(fmt.Errorf("%s %s", strings.ToLower(r.Operation), resource))
+	}
+	if r.deletesWithFinalizer() {
+		return refuse(errors.New("delete with the propagationPolicy Foreground or Orphan"))
 	}
 	if r.Object != nil {
 		old := r.Old
