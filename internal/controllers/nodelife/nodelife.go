@@ -37,9 +37,6 @@ var Identity = reconcile.NewIdentity("node").
 	Allow("update", "", "pods/status").
 	Events("node-controller")
 
-// taintUnwritable keeps new pods off a node that cannot write to its disk.
-const taintUnwritable = "wherry.dev/disk-unwritable"
-
 // Writer is the interface through which the controller writes; apiserver.Direct implements it.
 type Writer interface {
 	reconcile.Writer
@@ -215,13 +212,9 @@ func forget(n *corev1.Node, now time.Time) bool {
 func taints(n *corev1.Node, now time.Time, evict bool) []corev1.Taint {
 	stamp := metav1.Time{Time: now.Truncate(time.Second)}
 	var want []corev1.Taint
-	ours := map[string]bool{
-		corev1.TaintNodeNotReady: true, corev1.TaintNodeUnreachable: true, corev1.TaintNodeUnschedulable: true,
-		corev1.TaintNodeMemoryPressure: true, corev1.TaintNodeDiskPressure: true, corev1.TaintNodePIDPressure: true,
-		corev1.TaintNodeNetworkUnavailable: true, taintStale: true, taintUnwritable: true,
-	}
+	ours := assignment.ConditionTaints()
 	for _, t := range n.Spec.Taints {
-		if ours[t.Key] {
+		if slices.Contains(ours, t.Key) {
 			continue
 		}
 		if t.Effect == corev1.TaintEffectNoExecute && t.TimeAdded == nil {
@@ -257,7 +250,7 @@ func taints(n *corev1.Node, now time.Time, evict bool) []corev1.Taint {
 	for t, key := range map[corev1.NodeConditionType]string{
 		corev1.NodeMemoryPressure: corev1.TaintNodeMemoryPressure, corev1.NodeDiskPressure: corev1.TaintNodeDiskPressure,
 		corev1.NodePIDPressure: corev1.TaintNodePIDPressure, corev1.NodeNetworkUnavailable: corev1.TaintNodeNetworkUnavailable,
-		conditionStale: taintStale, assignment.DiskUnwritable: taintUnwritable,
+		conditionStale: assignment.TaintStale, assignment.DiskUnwritable: assignment.TaintUnwritable,
 	} {
 		if c := condition(n, t); c != nil && c.Status == corev1.ConditionTrue {
 			add(key, corev1.TaintEffectNoSchedule)

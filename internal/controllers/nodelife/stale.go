@@ -10,13 +10,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// A node that sends heartbeats but does not keep up with its assignment gets this condition and this NoSchedule taint.
+// A node that sends heartbeats but does not keep up with its assignment gets this condition and assignment.TaintStale.
 // It stays Ready, so its pods keep their traffic and are not evicted.
-const (
-	conditionStale corev1.NodeConditionType = "AssignmentStale"
-	// taintStale keeps new pods off a node that does not apply its assignment.
-	taintStale = "wherry.dev/assignment-stale"
-)
+const conditionStale corev1.NodeConditionType = "AssignmentStale"
 
 const (
 	// staleAfter is how long a change may wait for a node.

@@ -10,15 +10,13 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // passingTaints has the taints of a node that is expected to take pods again.
-var passingTaints = []string{
-	corev1.TaintNodeNotReady, corev1.TaintNodeUnreachable, corev1.TaintNodeUnschedulable, corev1.TaintNodeNetworkUnavailable,
-	corev1.TaintNodeDiskPressure, corev1.TaintNodeMemoryPressure, corev1.TaintNodePIDPressure,
-}
+var passingTaints = append(assignment.ConditionTaints(), corev1.TaintNodeOutOfService)
 
 // possibleNodes returns the nodes on which a workload can run, sorted: those that are connected and take its pods now, and those
 // that will after an outage or maintenance.
