@@ -152,10 +152,12 @@ func (u Updater) confirm(ctx context.Context, w *workload, t target, pin bool, f
 	others, absent := u.possibleNodes(w)
 	others = slices.DeleteFunc(others, isFirst)
 	absent = slices.DeleteFunc(absent, isFirst)
-	if len(others)+len(absent) == 0 {
+	// A node that takes no new pods of the workload still reports targets while it has an old pod.
+	runsElsewhere := slices.ContainsFunc(w.pods(), func(pod *corev1.Pod) bool { return pod.Spec.NodeName != first })
+	if len(others)+len(absent) == 0 && !runsElsewhere {
 		return nil
 	}
-	if len(others) == 0 { // or a node could save its lie for the other's next reboot
+	if len(others) == 0 && len(absent) > 0 { // or a node could save its lie for the other's next reboot
 		return postponement(fmt.Sprintf("node %s has to confirm the digest of %s, but is down, cordoned or under pressure; "+
 			"bring it back, or keep the workload from it by a taint", absent[0], t.image.tag))
 	}
@@ -163,7 +165,11 @@ func (u Updater) confirm(ctx context.Context, w *workload, t target, pin bool, f
 	if pin { // the tag has left the digest
 		name += "@" + t.digest
 	}
-	for _, node := range []string{others[0], first} {
+	asked := []string{first}
+	if len(others) > 0 {
+		asked = []string{others[0], first}
+	}
+	for _, node := range asked {
 		answer := u.newPass(nil).resolve(ctx, t.image, name, w.credentials(), instance{node: node, namespace: w.key.Namespace})
 		switch {
 		case answer.failure != nil:
