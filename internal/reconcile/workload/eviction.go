@@ -2,6 +2,7 @@ package workload
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -50,11 +51,13 @@ func ToleratedUntil(tolerations []corev1.Toleration, taints []corev1.Taint, now 
 func ForceDelete(ctx context.Context, w reconcile.Writer, p *corev1.Pod, why string) error {
 	if !podstate.Done(p) {
 		next := p.DeepCopy()
+		next.ResourceVersion = "" // the UID remains a precondition
 		next.Status.Phase = corev1.PodFailed
 		if why != "" {
 			podstate.SetDisrupted(next, "DeletionByPodGC", why, time.Now())
 		}
-		if _, err := w.UpdateStatus(ctx, next); err != nil {
+		// The pod's node writes the status too, which therefore must not prevent the deletion.
+		if _, err := w.UpdateStatus(ctx, next); err != nil && !errors.Is(err, apierr.ErrInvalid) {
 			return apierr.IgnoreNotFound(err)
 		}
 	}
