@@ -132,16 +132,22 @@ func (d *Direct) Update(ctx context.Context, obj api.Object) (api.Object, error)
 	return d.modify(ctx, obj, "", true, func(api.Object, api.Object) {})
 }
 
+// authorizeUpdate returns the target and the kind of an object or its subresource, if the user may update it.
+func (d *Direct) authorizeUpdate(obj api.Object, sub string) (api.Target, *api.Kind, error) {
+	t, err := d.target(obj, sub)
+	if err != nil {
+		return t, nil, err
+	}
+	k, err := d.s.authorizedKind(d.user, t, "update")
+	return t, k, err
+}
+
 // modify updates an object or a subresource and keeps its managed fields. owned means that the changed
 // fields keep their owners. adjust may change the new object.
 func (d *Direct) modify(
 	ctx context.Context, obj api.Object, sub string, owned bool, adjust func(next, old api.Object),
 ) (api.Object, error) {
-	t, err := d.target(obj, sub)
-	if err != nil {
-		return nil, err
-	}
-	k, err := d.s.authorizedKind(d.user, t, "update")
+	t, k, err := d.authorizeUpdate(obj, sub)
 	if err != nil {
 		return nil, err
 	}
@@ -192,11 +198,7 @@ func (d *Direct) Evict(ctx context.Context, pod *corev1.Pod) error {
 // Disrupt sets a pod's DisruptionTarget condition and deletes the pod, regardless of PodDisruptionBudgets. The condition is added
 // to the stored status, so pod may be stale. It fails with a conflict if another pod has the name.
 func (d *Direct) Disrupt(ctx context.Context, pod *corev1.Pod, reason, message string) error {
-	t, err := d.target(pod, "status")
-	if err != nil {
-		return err
-	}
-	k, err := d.s.authorizedKind(d.user, t, "update")
+	t, k, err := d.authorizeUpdate(pod, "status")
 	if err != nil {
 		return err
 	}
@@ -216,11 +218,7 @@ func (d *Direct) Disrupt(ctx context.Context, pod *corev1.Pod, reason, message s
 // Rescale sets the number of replicas of an object through its scale subresource. It fails with a
 // conflict if the object was scaled or replaced after it was read.
 func (d *Direct) Rescale(ctx context.Context, obj api.Object, replicas int32) error {
-	t, err := d.target(obj, "scale")
-	if err != nil {
-		return err
-	}
-	k, err := d.s.authorizedKind(d.user, t, "update")
+	t, k, err := d.authorizeUpdate(obj, "scale")
 	if err != nil {
 		return err
 	}

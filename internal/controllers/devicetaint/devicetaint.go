@@ -16,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile"
+	"github.com/wherry-project/wherry/internal/reconcile/workload"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -26,19 +27,13 @@ var Identity = reconcile.NewIdentity("device-taint-eviction").
 	Allow("update", "resource.k8s.io", "devicetaintrules/status").
 	Events("device-taint-eviction-controller")
 
-// Writer is the interface through which the controller writes; apiserver.Direct implements it.
-type Writer interface {
-	reconcile.Writer
-	Disrupt(ctx context.Context, pod *corev1.Pod, reason, message string) error
-}
-
 type controller struct {
-	write  Writer
+	write  workload.Disrupter
 	events reconcile.Recorder
 }
 
 // New returns the controller. It has one key for the whole cluster.
-func New(w Writer, events reconcile.Recorder) reconcile.Controller {
+func New(w workload.Disrupter, events reconcile.Recorder) reconcile.Controller {
 	cluster := func(store.Event, *store.Snapshot) []reconcile.Key { return []reconcile.Key{{}} }
 	return reconcile.Controller{
 		Name: Identity.Name, Reconcile: controller{w, events}.reconcile,

@@ -37,14 +37,8 @@ var Identity = reconcile.NewIdentity("node").
 	Allow("update", "", "pods/status").
 	Events("node-controller")
 
-// Writer is the interface through which the controller writes; apiserver.Direct implements it.
-type Writer interface {
-	reconcile.Writer
-	Disrupt(ctx context.Context, pod *corev1.Pod, reason, message string) error
-}
-
 type controller struct {
-	write  Writer
+	write  workload.Disrupter
 	events reconcile.Recorder
 	seen   func(node string) time.Time
 	lag    Lag
@@ -55,7 +49,7 @@ type controller struct {
 
 // New returns the controller. lastSeen returns when this leader last received a
 // heartbeat from a node or, before the first heartbeat, when it became leader.
-func New(w Writer, events reconcile.Recorder, lastSeen func(node string) time.Time, lag Lag) reconcile.Controller {
+func New(w workload.Disrupter, events reconcile.Recorder, lastSeen func(node string) time.Time, lag Lag) reconcile.Controller {
 	c := &controller{write: w, events: events, seen: lastSeen, lag: lag, zones: zones{seen: lastSeen}}
 	return reconcile.Controller{
 		Name: Identity.Name, Workers: 4, Reconcile: c.reconcile,

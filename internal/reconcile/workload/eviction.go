@@ -16,6 +16,12 @@ import (
 	"github.com/wherry-project/wherry/internal/reconcile"
 )
 
+// Disrupter is the Writer of a controller that evicts pods; apiserver.Direct implements it.
+type Disrupter interface {
+	reconcile.Writer
+	Disrupt(ctx context.Context, pod *corev1.Pod, reason, message string) error
+}
+
 // ToleratedUntil returns when the tolerations stop covering the taints; limited is false if they cover the taints forever. An
 // untolerated taint ends the time at once. Otherwise the shortest tolerationSeconds applies.
 func ToleratedUntil(tolerations []corev1.Toleration, taints []corev1.Taint, now time.Time) (at time.Time, limited bool) {
