@@ -12,6 +12,8 @@ import (
 
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
+
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 // Reasons to reject a certificate, for errors.Is.
@@ -168,9 +170,10 @@ func chainToAny(c *x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsag
 // client holds the key.
 func (k *KeyPair) ServerConfig() *tls.Config {
 	return &tls.Config{
-		MinVersion:     tls.VersionTLS12,
-		ClientAuth:     tls.RequestClientCert,
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return k.cert.Load(), nil },
+		MinVersion:            tls.VersionTLS12,
+		ClientAuth:            tls.RequestClientCert,
+		VerifyPeerCertificate: certparse.CheckChain,
+		GetCertificate:        func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return k.cert.Load(), nil },
 	}
 }
 
@@ -208,9 +211,10 @@ func JoinConfig(t Token) *tls.Config {
 // names, with verify.
 func clientConfig(verify func(tls.ConnectionState) error) *tls.Config {
 	return &tls.Config{
-		MinVersion:         tls.VersionTLS13,
-		InsecureSkipVerify: true, // verify replaces it and must not be nil
-		VerifyConnection:   verify,
+		MinVersion:            tls.VersionTLS13,
+		InsecureSkipVerify:    true, // verify replaces it and must not be nil
+		VerifyConnection:      verify,
+		VerifyPeerCertificate: certparse.CheckChain,
 	}
 }
 

@@ -46,7 +46,8 @@ func newProvider(i apiserver.Issuer, cfg Config) *provider {
 		cfg:       cfg,
 	}
 	p.transport = &http.Transport{
-		TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12}, DialContext: p.dial, Proxy: p.proxy,
+		TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, VerifyPeerCertificate: certparse.CheckChain},
+		DialContext:     p.dial, Proxy: p.proxy,
 		DisableKeepAlives: true, TLSHandshakeTimeout: fetchTimeout, MaxResponseHeaderBytes: maxDocument,
 	}
 	if i.CertificateAuthority != "" {

@@ -65,7 +65,7 @@ func (r Repository) uploadToDirectory(ctx context.Context, dir string, files []f
 // newClient returns a client that, like restic in its sandbox, uses no proxy, and trusts only the given CAs
 // if there are any.
 func newClient(cas string) (*http.Client, error) {
-	config := &tls.Config{MinVersion: tls.VersionTLS12}
+	config := &tls.Config{MinVersion: tls.VersionTLS12, VerifyPeerCertificate: certparse.CheckChain}
 	if cas != "" {
 		config.RootCAs = x509.NewCertPool()
 		if !certparse.AppendToPool(config.RootCAs, []byte(cas)) {

@@ -20,6 +20,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/report"
 )
 
@@ -141,7 +142,7 @@ func greeting(hostname string, local net.Addr) string {
 
 // mailTLS trusts the certificate with the receiver's fingerprint or, without a fingerprint, the machine's CAs.
 func mailTLS(r report.Receiver) *tls.Config {
-	config := &tls.Config{ServerName: r.URL.Hostname(), MinVersion: tls.VersionTLS12}
+	config := &tls.Config{ServerName: r.URL.Hostname(), MinVersion: tls.VersionTLS12, VerifyPeerCertificate: certparse.CheckChain}
 	if r.Fingerprint == nil {
 		return config
 	}

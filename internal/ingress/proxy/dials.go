@@ -5,6 +5,8 @@ import (
 	"crypto/tls"
 	"net"
 	"net/http"
+
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 // maxDetachedDials limits the dials that may outlive their request. net/http lets each dial finish for the sake of later requests,
@@ -48,7 +50,7 @@ func (p *Proxy) withUnverifiedTLS(dial dialFunc) dialFunc {
 		ctx, cancel := context.WithTimeout(ctx, p.wait.connect)
 		defer cancel()
 		name, _, _ := net.SplitHostPort(address) // dial has parsed it
-		return startTLS(ctx, conn, &tls.Config{InsecureSkipVerify: true, ServerName: name})
+		return startTLS(ctx, conn, &tls.Config{InsecureSkipVerify: true, ServerName: name, VerifyPeerCertificate: certparse.CheckChain})
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -214,6 +215,7 @@ func (p *Proxy) connect(ctx context.Context, to destination, protocol routing.Pr
 	if config == nil {
 		name, _, _ := net.SplitHostPort(to.address) // dial has parsed it
 		config = &tls.Config{InsecureSkipVerify: true, ServerName: name, CipherSuites: backendCiphers()}
+		config.VerifyPeerCertificate = certparse.CheckChain
 		if isHTTP2(protocol) {
 			config.NextProtos = []string{"h2"}
 		}

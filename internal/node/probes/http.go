@@ -10,6 +10,8 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 // maxBody is how much of a response body is read, in bytes.
@@ -68,7 +70,8 @@ func (h HTTP) Get(ctx context.Context) (status int, body string, err error) {
 	transport := &http.Transport{
 		DisableKeepAlives:      true,
 		MaxResponseHeaderBytes: maxHeaders,
-		TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, // as Kubernetes does: the address is the identity
+		// As in Kubernetes, the address is the identity.
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true, VerifyPeerCertificate: certparse.CheckChain},
 	}
 	defer transport.CloseIdleConnections()
 	answer, err := (&http.Client{Transport: transport, CheckRedirect: sameHost}).Do(r)

@@ -145,7 +145,7 @@ func (c *client) transport(req *http.Request) (*http.Transport, error) {
 	if !listed {
 		entry = c.own
 	}
-	conf := &tls.Config{InsecureSkipVerify: entry.SkipVerify}
+	conf := &tls.Config{InsecureSkipVerify: entry.SkipVerify, VerifyPeerCertificate: certparse.CheckChain}
 	if len(entry.CA) > 0 {
 		var err error
 		conf.RootCAs, err = x509.SystemCertPool()

@@ -40,6 +40,22 @@ func (b *body) oneKeyParser() {
 		}
 		return true
 	})
+	b.limitedChains()
+}
+
+// limitedChains checks that a file that asks for client certificates, or skips verification, limits the peer's chain.
+func (b *body) limitedChains() {
+	names := map[string]*ast.Ident{}
+	ast.Inspect(b.file, func(n ast.Node) bool {
+		if id, ok := n.(*ast.Ident); ok {
+			names[id.Name] = id
+		}
+		return true
+	})
+	field := cmp.Or(names["InsecureSkipVerify"], names["ClientAuth"])
+	if field != nil && names["tls"] != nil && names["CheckChain"] == nil {
+		b.report(b.source, b.line(field), "%s without CheckChain %s", field.Name, useCertparse)
+	}
 }
 
 // parsesKeys reports whether s names a parser that the file may not use.

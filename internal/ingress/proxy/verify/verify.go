@@ -23,9 +23,10 @@ func Backend(policy *routing.BackendTLS, own *tls.Certificate) *tls.Config {
 		roots = pool(policy.CAs)
 	}
 	config := &tls.Config{
-		ServerName:         policy.ServerName,
-		InsecureSkipVerify: true, // crypto/tls can check no other name than ServerName
-		VerifyConnection:   func(state tls.ConnectionState) error { return check(state.PeerCertificates, roots, policy) },
+		ServerName:            policy.ServerName,
+		InsecureSkipVerify:    true, // crypto/tls can check no other name than ServerName
+		VerifyPeerCertificate: certparse.CheckChain,
+		VerifyConnection:      func(state tls.ConnectionState) error { return check(state.PeerCertificates, roots, policy) },
 	}
 	if own != nil {
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own, nil }
@@ -79,6 +80,7 @@ func Clients(config *tls.Config, policy *routing.ClientValidation) {
 		return
 	}
 	config.ClientCAs = pool(policy.CAs)
+	config.VerifyPeerCertificate = certparse.CheckChain
 	config.ClientAuth = tls.RequireAndVerifyClientCert
 	if policy.Optional {
 		config.ClientAuth = tls.RequestClientCert
