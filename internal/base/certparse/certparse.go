@@ -50,7 +50,7 @@ func checkSize(what string, der []byte, limit int) error {
 
 // Certificate parses a certificate in DER.
 func Certificate(der []byte) (*x509.Certificate, error) {
-	if err := checkSize("certificate", der, maxDER); err != nil {
+	if err := CheckChain([][]byte{der}, nil); err != nil {
 		return nil, err
 	}
 	c, err := x509.ParseCertificate(der)

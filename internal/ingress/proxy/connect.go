@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/wherry-project/wherry/internal/ingress/proxy/verify"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -74,7 +73,7 @@ func (p *Proxy) clientConfig(m connectMethod) (*tls.Config, error) {
 			return nil, fmt.Errorf("%w: the Gateway's client certificate %s is missing or invalid", errInvalidBackend, m.keyPair)
 		}
 	}
-	config := verify.Backend(m.policy, own)
+	config := p.caPools.Backend(m.policy, own)
 	config.CipherSuites = backendCiphers()
 	if isHTTP2(m.protocol) {
 		config.NextProtos = []string{"h2"}

@@ -5,6 +5,7 @@ import (
 	"io"
 	"log"
 	"net/http"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -84,4 +85,18 @@ func TestGRPCVerifiesItsBackend(t *testing.T) {
 		a := b.do("POST", "http://a.test/"+c.name, strings.NewReader("x"), "Content-Type: application/grpc")
 		equal(t, c.name, a.result()+" "+a.Header.Get("Grpc-Status"), want)
 	}
+}
+
+func TestConnectionsShareParsedCAs(t *testing.T) {
+	const certificates = 200
+	var p Proxy
+	m := connectMethod{protocol: routing.HTTPS, policy: &routing.BackendTLS{CAs: strings.Repeat(pemOf(issue(t, nil, "ca")), certificates)}}
+	first, err := p.clientConfig(m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := testing.AllocsPerRun(20, func() { _, _ = p.clientConfig(m) }); got > 5*certificates {
+		t.Errorf("another configuration for %d CAs takes %v allocations, want at most %d", certificates, got, 5*certificates)
+	}
+	runtime.KeepAlive(first)
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/ingress/proxy/htpasswd"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/quota"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/server"
+	"github.com/wherry-project/wherry/internal/ingress/proxy/verify"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -64,6 +65,8 @@ type Proxy struct {
 
 	unrouted, retries atomic.Uint64
 	dials             atomic.Int64 // in progress
+
+	caPools verify.Pools
 }
 
 // waits has the time limits for other parties. Tests on the real clock raise them.

@@ -12,7 +12,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/ingress/proxy/hello"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/server"
-	"github.com/wherry-project/wherry/internal/ingress/proxy/verify"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -145,7 +144,7 @@ func (p *Proxy) serverConfig(port *port, l *routing.Listener) *tls.Config {
 	}
 	if l == nil || l.Protocol == routing.ListenerHTTPS {
 		config.NextProtos = []string{"h2", "http/1.1"}
-		verify.Clients(config, port.validation)
+		p.caPools.Clients(config, port.validation)
 	}
 	stored, _ := port.configs.LoadOrStore(l, config)
 	return stored.(*tls.Config)

@@ -17,10 +17,10 @@ import (
 
 // Backend returns the configuration of a client that accepts only the servers that policy describes. It shows own, unless
 // that is nil, to the servers that ask for a certificate.
-func Backend(policy *routing.BackendTLS, own *tls.Certificate) *tls.Config {
+func (p *Pools) Backend(policy *routing.BackendTLS, own *tls.Certificate) *tls.Config {
 	var roots *x509.CertPool // nil means those of the system
 	if !policy.SystemCAs {
-		roots = pool(policy.CAs)
+		roots = p.pool(policy.CAs)
 	}
 	config := &tls.Config{
 		ServerName:            policy.ServerName,
@@ -75,21 +75,14 @@ func isPinned(leaf *x509.Certificate, policy *routing.BackendTLS) bool {
 }
 
 // Clients makes a server ask for client certificates, unless policy is nil.
-func Clients(config *tls.Config, policy *routing.ClientValidation) {
+func (p *Pools) Clients(config *tls.Config, policy *routing.ClientValidation) {
 	if policy == nil {
 		return
 	}
-	config.ClientCAs = pool(policy.CAs)
+	config.ClientCAs = p.pool(policy.CAs)
 	config.VerifyPeerCertificate = certparse.CheckChain
 	config.ClientAuth = tls.RequireAndVerifyClientCert
 	if policy.Optional {
 		config.ClientAuth = tls.RequestClientCert
 	}
-}
-
-// pool trusts nobody if the text has no certificate.
-func pool(text string) *x509.CertPool {
-	p := x509.NewCertPool()
-	certparse.AppendToPool(p, []byte(text))
-	return p
 }
