@@ -100,3 +100,10 @@ func TestConnectionsShareParsedCAs(t *testing.T) {
 	}
 	runtime.KeepAlive(first)
 }
+
+func TestBackendFramesAreSmall(t *testing.T) {
+	var p Proxy
+	if got := p.newTransport(routing.GRPC, nil).HTTP2.MaxReadFrameSize; got != 16<<10 {
+		t.Errorf("MaxReadFrameSize is %d, want 16 KiB", got)
+	}
+}

@@ -199,7 +199,10 @@ func (p *Proxy) newTransport(protocol routing.Protocol, connect dialFunc) *http.
 		t.Protocols.SetHTTP2(isTLS(protocol))
 		t.Protocols.SetUnencryptedHTTP2(!isTLS(protocol))
 		t.IdleConnTimeout = idleHTTP2
-		t.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 256 << 10} // what a client that does not read can occupy
+		t.HTTP2 = &http.HTTP2Config{
+			MaxReceiveBufferPerStream: 256 << 10, // what a client that does not read can occupy
+			MaxReadFrameSize:          16 << 10,  // a connection keeps a buffer for its largest frame
+		}
 	}
 	return t
 }
