@@ -210,7 +210,11 @@ func (c *Client) Transport(s Server) (http.RoundTripper, error) {
 func (c *Client) newTransport(s Server, identity *tls.Certificate) (*http.Transport, error) {
 	t := &http.Transport{
 		// HTTP/2 would send all calls to the pod that received the first call.
-		TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"}, VerifyPeerCertificate: certparse.CheckChain},
+		TLSClientConfig: &tls.Config{
+			MinVersion:            tls.VersionTLS12,
+			NextProtos:            []string{"http/1.1"},
+			VerifyPeerCertificate: certparse.CheckChain,
+		},
 		IdleConnTimeout: idle, MaxIdleConnsPerHost: 16, MaxResponseHeaderBytes: 1 << 20,
 		Proxy: http.ProxyFromEnvironment,
 	}
