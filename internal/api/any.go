@@ -114,9 +114,6 @@ func FromAny(a *anypb.Any, into protoUnmarshaler) error {
 func (t *Kinds) ObjectOf(a *anypb.Any) (Object, error) {
 	name := strings.TrimPrefix(a.GetTypeUrl(), typePrefix)
 	if k, ok := t.byMessage[name]; ok {
-		if err := k.shape.checkDepth(a.GetValue()); err != nil {
-			return nil, err
-		}
 		return unwrap(a, k.New(), k.GVK())
 	}
 	if IsCustom(a) {

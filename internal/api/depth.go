@@ -4,6 +4,7 @@ import (
 	"reflect"
 	"strconv"
 	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/encoding/protowire"
 
@@ -20,85 +21,53 @@ type nesting map[reflect.Type]*shape
 // shape describes the fields of a message that contain messages.
 type shape struct {
 	fields map[protowire.Number]*shape
-	// endless is set if messages of this type can be nested to any depth.
-	endless bool
+	// entry is set for an entry of a map, which is encoded as a message with a key and a value.
+	entry bool
 }
 
-// endless returns the shape of a message type if its messages can be nested to any depth, otherwise
-// nil.
-func (n nesting) endless(of any) *shape {
-	if s := n.build(reflect.TypeOf(of).Elem(), map[reflect.Type]bool{}); s.endless {
-		return s
+// shapeCache caches the results of shapeOf.
+var shapeCache sync.Map
+
+// shapeOf returns the shape of a message type.
+func shapeOf(t reflect.Type) *shape {
+	if s, ok := shapeCache.Load(t); ok {
+		return s.(*shape)
 	}
-	return nil
+	s := nesting{}.build(t)
+	shapeCache.Store(t, s)
+	return s
 }
 
-func (n nesting) build(t reflect.Type, above map[reflect.Type]bool) *shape {
+// build returns the shape of a field's type, or nil if the field contains no messages.
+func (n nesting) build(t reflect.Type) *shape {
+	switch kind := t.Kind(); {
+	case kind == reflect.Pointer, kind == reflect.Slice:
+		return n.build(t.Elem())
+	case kind == reflect.Map:
+		return &shape{fields: map[protowire.Number]*shape{2: n.build(t.Elem())}, entry: true}
+	case kind != reflect.Struct:
+		return nil
+	}
 	if s := n[t]; s != nil {
 		return s
 	}
 	s := &shape{fields: map[protowire.Number]*shape{}}
 	n[t] = s
-	above[t] = true
-	defer delete(above, t)
 	for i := range t.NumField() {
-		number, of, entry := messageField(t.Field(i))
-		if of == nil {
+		parts := strings.Split(t.Field(i).Tag.Get("protobuf"), ",")
+		if len(parts) < 2 {
 			continue
 		}
-		endless := above[of]
-		inner := n.build(of, above)
-		if entry { // each map entry is encoded as a message with a key and a value
-			inner = &shape{fields: map[protowire.Number]*shape{2: inner}, endless: inner.endless || endless}
+		if number, err := strconv.Atoi(parts[1]); err == nil {
+			s.fields[protowire.Number(number)] = n.build(t.Field(i).Type)
 		}
-		s.fields[number] = inner
-		s.endless = s.endless || endless || inner.endless
 	}
 	return s
 }
 
-// messageField returns the number and message type of a field that contains messages.
-func messageField(f reflect.StructField) (number protowire.Number, of reflect.Type, entry bool) {
-	parts := strings.Split(f.Tag.Get("protobuf"), ",")
-	if len(parts) < 2 {
-		return 0, nil, false
-	}
-	n, err := strconv.Atoi(parts[1])
-	if err != nil {
-		return 0, nil, false
-	}
-	of = f.Type
-	for {
-		switch of.Kind() {
-		case reflect.Pointer, reflect.Slice:
-			of = of.Elem()
-			continue
-		case reflect.Map:
-			of = of.Elem()
-			entry = true
-			continue
-		case reflect.Struct:
-			return protowire.Number(n), of, entry
-		}
-		return 0, nil, false
-	}
-}
-
-// CheckDepth rejects protobuf bodies that are nested too deeply to be decoded safely. It accepts other
-// media types and malformed documents, which the decoder checks.
-func (k *Kind) CheckDepth(mediaType string, body []byte) error {
-	if k.shape == nil || mediaType != MediaProtobuf {
-		return nil
-	}
-	_, raw, err := unwrapProtobuf(body)
-	if err != nil {
-		return nil //nolint:nilerr // the decoder reports it
-	}
-	return k.shape.checkDepth(raw)
-}
-
-// checkDepth checks the nesting iteratively, with an explicit stack.
-func (s *shape) checkDepth(msg []byte) error {
+// check rejects a message that is nested too deeply or malformed. It cannot leave malformed messages to Kubernetes' decoders,
+// which accept some of them and would then read what no check has seen.
+func (s *shape) check(msg []byte) error {
 	if s == nil {
 		return nil
 	}
@@ -106,7 +75,7 @@ func (s *shape) checkDepth(msg []byte) error {
 		shape *shape
 		rest  []byte
 	}
-	stack := []level{{s, msg}}
+	stack := append(make([]level, 0, 16), level{s, msg})
 	for len(stack) > 0 {
 		top := &stack[len(stack)-1]
 		if len(top.rest) == 0 {
@@ -115,11 +84,15 @@ func (s *shape) checkDepth(msg []byte) error {
 		}
 		num, typ, k := protowire.ConsumeTag(top.rest)
 		if k < 0 {
-			return nil // the decoder reports the error
+			return apierr.BadRequest("malformed message: %v", protowire.ParseError(k))
 		}
 		m := protowire.ConsumeFieldValue(num, typ, top.rest[k:])
 		if m < 0 {
-			return nil
+			return apierr.BadRequest("malformed message: %v", protowire.ParseError(m))
+		}
+		// The decoders ignore the wire types in an entry: they would take a number for a length, and read beyond the entry.
+		if top.shape.entry && typ != protowire.BytesType {
+			return apierr.BadRequest("malformed message: wire type %d in an entry of a map", typ)
 		}
 		value := top.rest[k : k+m]
 		top.rest = top.rest[k+m:]

@@ -40,7 +40,7 @@ func TestNestedTooDeep(t *testing.T) {
 	kinds := api.NewKinds(crd, pod)
 	for depth, bad := range map[int]bool{0: false, 100: false, 900: false, 1001: true, 400_000: true} {
 		msg := nested(depth)
-		err := crd.CheckDepth(api.MediaProtobuf, api.WrapProtobuf(crd.GVK(), msg))
+		err := api.DecodeProtobuf(api.WrapProtobuf(crd.GVK(), msg), crd.GVK(), crd.New())
 		if bad != errors.Is(err, apierr.ErrBadRequest) {
 			t.Errorf("%d deep (%d bytes): %v, want a refusal: %v", depth, len(msg), err, bad)
 		}
@@ -49,7 +49,22 @@ func TestNestedTooDeep(t *testing.T) {
 			t.Errorf("%d deep in an Any: %v, want a refusal: %v", depth, err, bad)
 		}
 	}
-	if err := pod.CheckDepth(api.MediaProtobuf, api.WrapProtobuf(pod.GVK(), nested(2000))); err != nil {
-		t.Errorf("a pod: %v", err)
+}
+
+// Kubernetes' decoders accept all of these messages.
+func TestMalformedMessagesAreRefused(t *testing.T) {
+	for _, tt := range []struct {
+		name, message string
+		into          interface{ Unmarshal([]byte) error }
+	}{
+		{"a field number that overflows", "\xf8\x80\x80\x80\x80\x01\x00" + string(nested(2000)), &apiextensionsv1.CustomResourceDefinition{}},
+		{"a group with another end", "\x7b\x74" + string(nested(2000)), &apiextensionsv1.CustomResourceDefinition{}},
+		{"a number as the length of a quantity", "\x0a\x05\x10\x03\x0a\x011", &corev1.ResourceRequirements{}},
+		{"a key that ends beyond its entry", "\x12\x02\x0a\x02\x20\x01", &corev1.ConfigMap{}},
+	} {
+		a := &anypb.Any{TypeUrl: "type.googleapis.com/" + api.MessageName(tt.into), Value: []byte(tt.message)}
+		if err := api.FromAny(a, tt.into); !errors.Is(err, apierr.ErrBadRequest) {
+			t.Errorf("%s: got %v, want a refusal", tt.name, err)
+		}
 	}
 }

@@ -131,8 +131,6 @@ type Kind struct {
 	key, message string
 	// size is the size of the Go struct.
 	size int
-	// shape is set for kinds whose messages can be nested to any depth.
-	shape *shape
 	// stored is the kind in the storage version; nil if this kind is the storage version.
 	stored *Kind
 }
@@ -332,9 +330,8 @@ func (t *Kinds) With(more ...*Kind) (*Kinds, error) {
 		byType:     clone(t.byType),
 		byMessage:  clone(t.byMessage),
 	}
-	shapes := nesting{}
 	for _, k := range more {
-		if err := out.add(k, shapes); err != nil {
+		if err := out.add(k); err != nil {
 			return nil, err
 		}
 	}
@@ -355,13 +352,13 @@ func clone[K comparable, V any](m map[K]V) map[K]V {
 	return maps.Clone(m)
 }
 
-func (t *Kinds) add(k *Kind, shapes nesting) error {
+func (t *Kinds) add(k *Kind) error {
 	gvr := schema.GroupVersionResource{Group: k.Group, Version: k.Version, Resource: k.Resource}
 	if t.byResource[gvr] != nil || t.byGVK[k.GVK()] != nil {
 		return fmt.Errorf("kind registered twice: %s", gvr)
 	}
 	if k.key == "" { // otherwise k is in another table, whose readers must not see it change
-		k.prepare(shapes, k.Computed && t.byGroup[k.GroupResource()] != nil)
+		k.prepare(k.Computed && t.byGroup[k.GroupResource()] != nil)
 	}
 	if k.As == nil && !k.Computed {
 		t.stored = append(t.stored, k)
@@ -383,16 +380,13 @@ func (t *Kinds) add(k *Kind, shapes nesting) error {
 }
 
 // prepare computes what every request needs. further means that k is a further version of a computed kind.
-func (k *Kind) prepare(shapes nesting, further bool) {
+func (k *Kind) prepare(further bool) {
 	key := k.GroupResource().String()
 	if k.As != nil || further {
 		key += "/" + k.Version
 	}
 	k.message = MessageName(k.New())
 	k.size = int(reflect.TypeOf(k.New()).Elem().Size())
-	if k.Schema == nil {
-		k.shape = shapes.endless(k.New())
-	}
 	k.key = key
 }
 

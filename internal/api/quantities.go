@@ -32,6 +32,9 @@ type protoUnmarshaler interface{ Unmarshal([]byte) error }
 
 // unmarshalMessage decodes a protobuf message of a client.
 func unmarshalMessage(encoded []byte, into protoUnmarshaler) error {
+	if err := shapeOf(reflect.TypeOf(into)).check(encoded); err != nil {
+		return err
+	}
 	err := quantities.CheckProtobuf(encoded, func(spoiled []byte) error {
 		return emptyLike(into).(protoUnmarshaler).Unmarshal(spoiled)
 	})

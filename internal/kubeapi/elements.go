@@ -18,7 +18,7 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 	if m, ok := v.(proto.Message); ok && data.Len() > 2*maxElements {
 		d := m.ProtoReflect().Descriptor()
 		if !isStreamed(d) && elements(data.Materialize(), d, maxElements) > maxElements {
-			return fmt.Errorf("%s has more than %d elements; split it into several calls", d.Name(), maxElements)
+			return fmt.Errorf("%s is malformed or has more than %d elements; split it into several calls", d.Name(), maxElements)
 		}
 	}
 	return c.CodecV2.Unmarshal(data, v)
@@ -39,11 +39,12 @@ func isStreamed(d protoreflect.MessageDescriptor) bool {
 }
 
 // elements counts the fields of an encoded message and of the messages in it. It stops above limit.
+// A malformed message counts as above limit.
 func elements(b []byte, d protoreflect.MessageDescriptor, limit int) (count int) {
 	for len(b) > 0 && count <= limit {
 		number, kind, size := protowire.ConsumeField(b)
 		if size < 0 {
-			break // the decoder fails here too
+			return limit + 1
 		}
 		count++
 		if f := d.Fields().ByNumber(number); f != nil && f.Message() != nil && kind == protowire.BytesType {

@@ -36,9 +36,6 @@ func (h *objectHandler) decode(c *call, k *api.Kind, validation string) (runtime
 	if err := authz.CheckSize(c.path.Target, len(c.sent)); err != nil {
 		return nil, err
 	}
-	if err := k.CheckDepth(media, c.sent); err != nil {
-		return nil, err
-	}
 	warnings, err := api.Decode(media, c.sent, want, obj, validation)
 	if err == nil {
 		c.entry.Request(obj)

@@ -115,9 +115,6 @@ func decode(kinds *api.Kinds, t api.Target, o *wherryv1.Object, validation strin
 }
 
 func decodeJSON(k *api.Kind, subresource, text, validation string) (runtime.Object, []string, error) {
-	if err := k.CheckDepth(api.MediaJSON, []byte(text)); err != nil {
-		return nil, nil, err
-	}
 	want := k.GVK()
 	obj := runtime.Object(k.New())
 	if sub, ok := k.Subresource(subresource); ok {
