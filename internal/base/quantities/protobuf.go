@@ -7,13 +7,13 @@ func CheckProtobuf(message []byte, decode func(spoiled []byte) error) error {
 	if spoil(message) == nil {
 		return nil
 	}
-	// Tags and lengths can look like digits, so only values that are numbers as a whole may change. Without a schema,
+	// Tags and lengths can look like digits, so only values that are quantities as a whole may change. Without a schema,
 	// every other value may be a message.
 	spoiled := bytes.Clone(message)
 	for pending := [][]byte{spoiled}; len(pending) > 0; {
 		value := pending[len(pending)-1]
 		pending = pending[:len(pending)-1]
-		if len(bytes.TrimLeft(value, "0123456789.+-eE")) == 0 {
+		if len(bytes.TrimLeft(value, "0123456789.+-eEinumkKMGTP")) == 0 {
 			copy(value, spoil(value))
 		} else {
 			pending = appendValues(pending, value)

@@ -13,8 +13,11 @@ import (
 // maxDigits limits the digits of an exponent.
 const maxDigits = 4
 
-// ErrExponent is the error for a quantity with a long exponent.
-var ErrExponent = errors.New("the exponent of a quantity must have at most four digits")
+// maxRun limits the digits before and after the point. The time to parse and print them is quadratic.
+const maxRun = 1000
+
+// ErrExponent is the error for a quantity with a long exponent or too many digits.
+var ErrExponent = errors.New("the exponent of a quantity must have at most four digits, and its number at most 1,000")
 
 // Parse is resource.ParseQuantity for text from a user.
 func Parse(text string) (resource.Quantity, error) {
@@ -42,24 +45,33 @@ func try(spoiled []byte, decode func([]byte) error) error {
 	return nil
 }
 
-// spoil returns a copy of text with a letter within each long exponent, or nil if there is none.
+// spoil returns a copy of text with a letter within each long exponent and each long run of digits, or nil if there is none.
 func spoil(text []byte) (spoiled []byte) {
-	for i := 1; i < len(text); i++ {
-		if text[i] != 'e' && text[i] != 'E' {
-			continue
-		}
-		if !isDigit(text[i-1]) && text[i-1] != '.' {
-			continue
-		}
-		exponent := bytes.TrimLeft(text[i+1:], "+-")
-		if !startsWithDigits(exponent, maxDigits+1) {
-			continue
-		}
+	mark := func(i int) {
 		if spoiled == nil {
 			spoiled = bytes.Clone(text)
 		}
-		// The first digits may belong to an escape of JSON, such as \u1e23.
-		spoiled[len(text)-len(exponent)+maxDigits] = 'x'
+		spoiled[i] = 'x'
+	}
+	run := 0
+	for i, b := range text {
+		if isDigit(b) {
+			run++
+			if run == maxRun+1 {
+				mark(i)
+			}
+			continue
+		}
+		run = 0
+		// An exponent needs no number before it: e9 is a quantity.
+		if b != 'e' && b != 'E' {
+			continue
+		}
+		exponent := bytes.TrimLeft(text[i+1:], "+-")
+		if startsWithDigits(exponent, maxDigits+1) {
+			// The first digits may belong to an escape of JSON, such as \u1e23.
+			mark(len(text) - len(exponent) + maxDigits)
+		}
 	}
 	return spoiled
 }
