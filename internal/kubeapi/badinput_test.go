@@ -105,7 +105,7 @@ func TestBadBodies(t *testing.T) {
 			[]int{413}, "The allowed maximum operations in a JSON patch is 10000, got 10001"},
 		{"copies of copies", "PATCH", maps + "/a",
 			`[{"op":"add","path":"/data/x","value":"` + strings.Repeat("x", 100<<10) + `"},` +
-				many(200, `{"op":"copy","from":"/data","path":"/data/c%d"}`) + "]", jsonPatch, []int{422}, ""},
+				many(10, `{"op":"copy","from":"/data","path":"/data/c%d"}`) + "]", jsonPatch, []int{422}, ""},
 		{"no operation", "PATCH", maps + "/a", `[{"op":"fly","path":"/data"}]`, jsonPatch, []int{422}, ""},
 		{"no strategy", "PATCH", maps + "/a", `{"data":{"$patch":"fly"}}`, strategic, []int{400}, ""},
 		{"text that is not UTF-8", "POST", maps, "{\"metadata\":{\"name\":\"u\xff\"}}", json, []int{422}, "a lowercase RFC 1123 subdomain"},

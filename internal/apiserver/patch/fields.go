@@ -92,6 +92,9 @@ func (f *Fields) Apply(k *api.Kind, live api.Object, patch []byte, manager, subr
 	if wanted.Object == nil {
 		wanted.Object = map[string]any{}
 	}
+	if limit := patchLevels(len(patch)); contentDeeperThan(wanted.Object, limit) { // the library walks the whole path for each field
+		return nil, patchTooDeep(limit)
+	}
 	widePatch := len(patch) > wideFrom && wide(reflect.ValueOf(wanted.Object))
 	if widePatch || tooWide(live) {
 		return nil, apierr.TooLarge(

@@ -102,6 +102,9 @@ func patchJSON(doc []byte, pt types.PatchType, patch []byte) (after []byte, foun
 	if found, err = kjson.UnmarshalStrict(patch, &v); err != nil {
 		return nil, nil, apierr.BadRequest("error decoding patch: %w", err)
 	}
+	if limit := patchLevels(len(doc) + len(patch)); textDeeperThan(patch, limit) {
+		return nil, nil, patchTooDeep(limit)
+	}
 	after, err = jsonpatch.MergePatch(doc, patch)
 	if err != nil {
 		return nil, nil, apierr.BadRequest("%w", err)
@@ -118,6 +121,9 @@ func operations(doc, patch []byte) ([]byte, error) {
 	}
 	if len(ops) > maxOperations {
 		return nil, apierr.TooLarge("The allowed maximum operations in a JSON patch is %d, got %d", maxOperations, len(ops))
+	}
+	if err := checkOperations(ops, len(doc)+len(patch)); err != nil {
+		return nil, err
 	}
 	after, err := ops.Apply(doc)
 	if err != nil {

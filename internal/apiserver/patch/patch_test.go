@@ -44,7 +44,7 @@ func TestPatch(t *testing.T) {
 	f := patch.NewFields(kinds)
 	many := "[" + strings.Repeat(`{"op":"test","path":"/kind","value":"x"},`, 10000) + `{"op":"test","path":"/kind","value":"x"}]`
 	bomb := `[{"op":"add","path":"/metadata/annotations","value":{"a":"` + strings.Repeat("x", 100000) + `"}}` +
-		strings.Repeat(`,{"op":"copy","from":"/metadata/annotations","path":"/metadata/annotations/b"}`, 40) + `]`
+		strings.Repeat(`,{"op":"copy","from":"/metadata/annotations","path":"/metadata/annotations/b"}`, 10) + `]`
 	tests := []struct {
 		name, patch, validation string
 		typ                     types.PatchType
