@@ -176,7 +176,8 @@ func (ix *index) bind(binding name, ref rbacv1.RoleRef, subjects []rbacv1.Subjec
 			continue
 		}
 		isFromAdministrator := binding.namespace == "" && !strings.HasPrefix(binding.name, "system:")
-		isEveryone := key == "g:system:authenticated" || key == "g:system:unauthenticated" || key == "g:system:serviceaccounts"
+		isEveryone := key == "g:system:authenticated" || key == "g:system:unauthenticated" || key == "g:system:serviceaccounts" ||
+			key == "u:system:anonymous"
 		if isFromAdministrator || !isEveryone {
 			ix.holders[key] = true
 		}

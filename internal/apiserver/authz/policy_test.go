@@ -314,6 +314,10 @@ func TestHasRole(t *testing.T) {
 			t.Errorf("%+v has no role", u)
 		}
 	}
+	s.put(binding("shop", "public", "ClusterRole", "view", user("system:anonymous")))
+	if z.HasRole(api.User{Name: "system:anonymous"}) {
+		t.Error("a tenant's binding for the anonymous user counts as a role")
+	}
 	s.put(binding("", "permissive", "ClusterRole", "view", group("system:serviceaccounts")))
 	if !z.HasRole(pod) {
 		t.Error("an administrator's binding for all service accounts does not count")
