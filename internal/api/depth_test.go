@@ -57,7 +57,7 @@ func TestMalformedMessagesAreRefused(t *testing.T) {
 		name, message string
 		into          interface{ Unmarshal([]byte) error }
 	}{
-		{"a field number that overflows", "\xf8\x80\x80\x80\x80\x01\x00" + string(nested(2000)), &apiextensionsv1.CustomResourceDefinition{}},
+		{"a huge field number", "\xf8\x80\x80\x80\x80\x01\x00" + string(nested(2000)), &apiextensionsv1.CustomResourceDefinition{}},
 		{"a group with another end", "\x7b\x74" + string(nested(2000)), &apiextensionsv1.CustomResourceDefinition{}},
 		{"a number as the length of a quantity", "\x0a\x05\x10\x03\x0a\x011", &corev1.ResourceRequirements{}},
 		{"a key that ends beyond its entry", "\x12\x02\x0a\x02\x20\x01", &corev1.ConfigMap{}},
