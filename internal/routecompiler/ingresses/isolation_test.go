@@ -105,3 +105,18 @@ func TestAuthServiceOfAnotherNamespace(t *testing.T) {
 		open("[]")
 	}
 }
+
+func TestBrokenPathsCountAsExpressions(t *testing.T) {
+	for _, annotation := range []string{"use-regex: true", "use-regex: false"} {
+		c := newCluster(t)
+		parts := []string{lan, annotation}
+		for i := range 200 { // 20 MB
+			parts = append(parts, fmt.Sprintf("x/%04d%s( web ImplementationSpecific", i, strings.Repeat("k", 980)))
+		}
+		c.ingress("a/broken", parts...)
+		c.ingress("b/other", "y/ web")
+		if got, want := summary(c.compiler.Compile(c).Config), "x[a] />503\ny[b] />b/web"; got != want {
+			t.Errorf("with %s: got %.80q, want %q", annotation, got, want)
+		}
+	}
+}

@@ -155,6 +155,7 @@ func (in *ingress) addBroken(r rule, fault, remedy string) {
 	r.match = routing.Regexp
 	r.pattern = regexp.QuoteMeta(start)
 	r.unavailable = fault
+	in.pathSize += patterns.StartSize(start)
 	in.findings.record(reasonPath, true, "%s and is protected, so paths that begin with %.200q answer 503; %s", fault, start, remedy)
 	in.rules = append(in.rules, r)
 }

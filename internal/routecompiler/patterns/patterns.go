@@ -76,6 +76,12 @@ func LiteralStart(expr string) string {
 	return cmp.Or(expr[:end], "/")
 }
 
+// StartSize returns the memory of a compiled expression that matches all texts with a literal start.
+func StartSize(start string) int {
+	const surrounding = 8 // the instructions for the anchors and the rest of the text
+	return (len(start) + surrounding) * instructionSize
+}
+
 var errTooComplex = errors.New("too complex")
 
 // Check returns the memory that a compiled expression takes, or more if it takes long to parse. An invalid expression has

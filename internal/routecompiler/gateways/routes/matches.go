@@ -69,7 +69,8 @@ func (m *Match) setExpression(expression string) {
 }
 
 // widen makes a match select all paths that begin with a text. Its rank stays.
-func (m *Match) widen(start string) {
+func (p *parser) widen(m *Match, start string) {
+	p.Size += patterns.StartSize(start)
 	m.Path = regexp.QuoteMeta(start) + "(?s:.*)"
 	m.Type = routing.Full
 }
@@ -85,7 +86,7 @@ func (p *parser) httpMatch(spec gatewayv1.HTTPRouteMatch) (m Match) {
 	default:
 		m.setExpression(value)
 		if !p.check(&m, string(kind), value) {
-			m.widen(patterns.LiteralStart(strings.TrimPrefix(value, "^")))
+			p.widen(&m, patterns.LiteralStart(strings.TrimPrefix(value, "^")))
 		}
 	}
 	c := routing.Conditions{Method: string(ptr.Deref(spec.Method, ""))}
@@ -108,7 +109,7 @@ func (p *parser) grpcMatch(spec gatewayv1.GRPCRouteMatch) (m Match) {
 	case kind != gatewayv1.GRPCMethodMatchExact:
 		m.setExpression("/" + group(cmp.Or(service, anyName)) + "/" + group(cmp.Or(method, anyName)))
 		if !p.check(&m, string(kind), service) || !p.check(&m, string(kind), method) || !p.check(&m, string(kind), m.Path) {
-			m.widen("/")
+			p.widen(&m, "/")
 		}
 	case method == "":
 		m.setPrefix(strings.TrimPrefix(service, "."))
@@ -116,7 +117,7 @@ func (p *parser) grpcMatch(spec gatewayv1.GRPCRouteMatch) (m Match) {
 		m.setExpression("/" + anyName + "/" + regexp.QuoteMeta(method))
 		m.rank = rank{class: prefixClass, length: 1} // after every service, and before a match of all methods
 		if !p.check(&m, string(gatewayv1.GRPCMethodMatchRegularExpression), m.Path) {
-			m.widen("/")
+			p.widen(&m, "/")
 		}
 	default:
 		m.setExact("/" + strings.TrimPrefix(service, ".") + "/" + method)

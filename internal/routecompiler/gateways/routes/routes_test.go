@@ -135,3 +135,13 @@ func TestReferencesIncludeThoseOfFilters(t *testing.T) {
 		t.Errorf("references (-want +got):\n%s", diff)
 	}
 }
+
+func TestBrokenMatchCountsAsAnExpression(t *testing.T) {
+	size := func(path string) int {
+		return parse(t, HTTP, `rules: [{matches: [{path: {type: RegularExpression, value: "`+path+`"}}]}]`).Size
+	}
+	start := "/" + strings.Repeat("k", 1020)
+	if got, want := size(start+"("), size(start); got < want {
+		t.Errorf("a broken match counts as %d bytes, want at least the %d of its literal start", got, want)
+	}
+}
