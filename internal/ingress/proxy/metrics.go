@@ -18,7 +18,7 @@ var durationBuckets = [...]float64{0.005, 0.025, 0.1, 0.5, 2.5, 10}
 // gateway and kind are empty for an Ingress.
 type routeLabels struct{ host, path, namespace, name, gateway, kind string }
 
-// maxVariants bounds the series of a route whose backends keep changing.
+// maxVariants bounds the series of routes that have the same labels and many backends.
 const maxVariants = 64
 
 // routeMetrics is part of the table, and so ends with its route.
@@ -27,6 +27,7 @@ type routeMetrics struct {
 
 	mu       sync.Mutex
 	variants []variant
+	backends []string // on a Gateway, those that the current routes name; sorted
 }
 
 // variant has the counts for a value of the label canary or, on a Gateway, of the label backend.
@@ -35,13 +36,56 @@ type variant struct {
 	counts
 }
 
+// retainBackendMetrics drops the series of backends that the routes of Gateways no longer name.
+func (t *table) retainBackendMetrics() {
+	named := map[*routeMetrics][]string{}
+	for _, h := range t.hosts {
+		if h.gateway == "" {
+			continue
+		}
+		for _, r := range h.allRoutes() {
+			backends := named[r.metrics]
+			for _, b := range r.Backends {
+				backends = append(backends, b.Backend)
+			}
+			named[r.metrics] = backends
+		}
+	}
+	for m, backends := range named {
+		slices.Sort(backends)
+		m.retain(slices.Compact(backends))
+	}
+}
+
+func (m *routeMetrics) retain(backends []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if slices.Equal(m.backends, backends) {
+		return
+	}
+	m.backends = backends
+	var retained []variant // a new array, so that a longer one is freed
+	for _, v := range m.variants {
+		if m.isCurrentLocked(v.label) {
+			retained = append(retained, v)
+		}
+	}
+	m.variants = retained
+}
+
+// isCurrentLocked reports whether a label may have a variant. The labels of an Ingress are not backends.
+func (m *routeMetrics) isCurrentLocked(label string) bool {
+	return label == "" || m.labels.gateway == "" || slices.Contains(m.backends, label)
+}
+
 func (m *routeMetrics) countsLocked(label string) *counts {
 	for i := range m.variants {
 		if m.variants[i].label == label {
 			return &m.variants[i].counts
 		}
 	}
-	if len(m.variants) >= maxVariants && label != "" {
+	full := len(m.variants) >= maxVariants && label != ""
+	if full || !m.isCurrentLocked(label) { // a request may end after its backend was removed
 		return m.countsLocked("")
 	}
 	m.variants = append(m.variants, variant{label: label})

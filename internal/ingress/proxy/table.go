@@ -71,6 +71,7 @@ func newTable(cfg routing.Config, old *table) *table {
 		metrics:   make(map[routeLabels]*routeMetrics, len(old.metrics)),
 	}
 	t.addHosts(old)
+	t.retainBackendMetrics()
 	for key, spec := range cfg.Backends {
 		b := old.backends[key]
 		if b == nil || b.spec != spec {
