@@ -18,6 +18,7 @@ func restrictIngressd(r *Request) error {
 	}
 	if e, ok := r.Object.(*corev1.Event); ok {
 		e.Source.Component = routing.Name
+		e.ReportingController = routing.Name
 	}
 	if secret, ok := cmp.Or(r.Object, r.Old).(*corev1.Secret); ok && secret.Name == routing.KeySecret {
 		return apierr.Forbidden("secrets", secret.Name, errors.New("only the cluster and its administrators may write ingressd's key"))
