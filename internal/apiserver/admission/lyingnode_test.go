@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/wherry-project/wherry/internal/testkit/lyingnode"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -25,6 +26,40 @@ func TestLiesCoverTheStatusOfANode(t *testing.T) {
 		if !slices.ContainsFunc(lyingnode.All(), covers) {
 			t.Errorf("no lie sets %s", path)
 		}
+	}
+}
+
+func podWithAllocatedPages(size string) *corev1.Pod {
+	pages := corev1.ResourceList{"hugepages-2Mi": resource.MustParse(size)}
+	p := &corev1.Pod{}
+	p.Spec.Containers = []corev1.Container{{Name: "main"}}
+	p.Status.ContainerStatuses = []corev1.ContainerStatus{
+		{Name: "main", AllocatedResources: pages, Resources: &corev1.ResourceRequirements{}},
+	}
+	return p
+}
+
+func TestNodeCannotReportNegativeQuantities(t *testing.T) {
+	w, _ := findNodeWrite("pods/status", Update)
+	if err := w.limitValues(podWithAllocatedPages("0"), nil); err != nil {
+		t.Errorf("the quantity 0 is refused: %v", err)
+	}
+	if err := w.limitValues(podWithAllocatedPages("-1"), nil); err == nil {
+		t.Error("the quantity -1 is accepted")
+	}
+}
+
+func TestNegativeUsagePreventsNoDeletion(t *testing.T) {
+	const name = "requests.hugepages-2Mi"
+	q := &corev1.ResourceQuota{}
+	q.Spec.Hard = corev1.ResourceList{name: number(0)}
+	pod := podWithAllocatedPages("-1")
+	before := uses(q, "pods", pod)
+	if total := plus(0, before[name]); total != 0 {
+		t.Errorf("a recount gives %d, want 0", total)
+	}
+	if add, err := charge(&Request{Old: pod}, q, map[string]int64{name: 0}, nil, before); err != nil || len(add) > 0 {
+		t.Errorf("the deletion adds %v, with the error %v; want neither", add, err)
 	}
 }
 

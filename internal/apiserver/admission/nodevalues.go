@@ -222,7 +222,10 @@ func (v *valueWalk) fields(value reflect.Value) {
 }
 
 func (v *valueWalk) quantity(q resource.Quantity, field string, rule valueRule) {
-	if size := q.AsApproximateFloat64(); !rule.anyQuantity && math.Abs(size) > math.MaxInt64 {
+	switch size := q.AsApproximateFloat64(); {
+	case q.Sign() < 0:
+		v.refuse(field, fmt.Sprint(size), "a quantity must not be negative")
+	case !rule.anyQuantity && size > math.MaxInt64:
 		v.refuse(field, fmt.Sprint(size), "a quantity must fit into 64 bits")
 	}
 }

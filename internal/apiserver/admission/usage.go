@@ -270,9 +270,11 @@ func milli(name corev1.ResourceName) bool {
 }
 
 // amount converts a quantity to the unit of its counter. Quantities that do not fit become the highest
-// number.
+// number. Negative quantities become 0, so a deletion never adds to a counter, and no quota can refuse it.
 func amount(name corev1.ResourceName, q resource.Quantity) int64 {
 	switch {
+	case q.Sign() < 0:
+		return 0
 	case milli(name) && q.CmpInt64(math.MaxInt64/1000) >= 0, q.CmpInt64(math.MaxInt64) >= 0:
 		return math.MaxInt64
 	case milli(name):
