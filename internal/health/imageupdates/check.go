@@ -226,7 +226,7 @@ func (p *pass) compare(ctx context.Context, f *finding, c container, creds crede
 			return answer.failure
 		}
 		if answer.GetMoved() && at.running != "" {
-			f.Moved = &move{To: answer.GetDigest(), From: answer.GetRunningDigest(), ImageID: clip(at.running)}
+			f.Moved = &move{To: answer.GetDigest(), From: answer.GetRunningDigest(), ImageID: clip(at.running), Reporter: at.node}
 			return nil
 		}
 	}

@@ -1,6 +1,7 @@
 package imageupdates
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -9,8 +10,10 @@ import (
 	nodev1 "k8s.io/api/node/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
@@ -63,23 +66,33 @@ func TestForgedDigestReachesNoOtherNode(t *testing.T) {
 }
 
 func TestOnlyPossibleNodeConfirmsTheDigestOfAnother(t *testing.T) {
-	inCluster(t, func(c *testCluster) {
-		c.second = &testCluster{tags: map[string]string{}}
-		c.second.push("app:1=forged")
-		n2 := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}}
-		n2.Spec.Taints = []corev1.Taint{{Key: "untrusted", Effect: corev1.TaintEffectNoSchedule}}
-		n2.Status.NodeInfo.Architecture = "arm64" // a check asks one node of each architecture
-		c.put(n2)
-		c.push("app:1")
-		c.complete(following("a/web"))
-		pod := c.snapshot().Lookup(api.Key{Resource: "pods", Namespace: "a", Name: "web"}).(*corev1.Pod).DeepCopy()
-		pod.Name = "web2"
-		pod.UID = ""
-		pod.Spec.NodeName = "n2"
-		c.put(pod)
-		c.pass(time.Hour)
-		c.expectImage("a/web", pinned("app:1"))
-	})
+	for _, name := range []string{"pod stays", "pod is deleted"} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(c *testCluster) {
+				c.second = &testCluster{tags: map[string]string{}}
+				c.second.push("app:1=forged")
+				n2 := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}}
+				n2.Spec.Taints = []corev1.Taint{{Key: "untrusted", Effect: corev1.TaintEffectNoSchedule}}
+				n2.Status.NodeInfo.Architecture = "arm64" // a check asks one node of each architecture
+				c.put(n2)
+				c.push("app:1")
+				c.complete(following("a/web"))
+				pod := c.snapshot().Lookup(api.Key{Resource: "pods", Namespace: "a", Name: "web"}).(*corev1.Pod).DeepCopy()
+				pod.Name = "web2"
+				pod.UID = ""
+				pod.Spec.NodeName = "n2"
+				if name == "pod is deleted" {
+					c.second.fault = func(ctx context.Context, _ string, _ [][]byte) *internalv1.RegistryFailure {
+						_ = record.Delete(ctx, c.store, api.Key{Resource: "pods", Namespace: "a", Name: "web2"}) // it may be gone
+						return nil
+					}
+				}
+				c.put(pod)
+				c.pass(time.Hour)
+				c.expectImage("a/web", pinned("app:1"))
+			})
+		})
+	}
 }
 
 // addClaim gives a Deployment a claim on n1.

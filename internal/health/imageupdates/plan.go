@@ -125,6 +125,8 @@ func (t tried) has(current image, digest string) bool {
 type target struct {
 	container
 	digest string
+	// reporter is the node that has reported the digest.
+	reporter string
 }
 
 // plan is the next automatic change of a workload.
@@ -153,12 +155,12 @@ func planUpdate(w *workload, r result) plan {
 			continue
 		}
 		if !c.pinned {
-			pins = append(pins, target{container: c, digest: f.Moved.From})
+			pins = append(pins, target{container: c, digest: f.Moved.From, reporter: f.Moved.Reporter})
 		}
 		if old.has(c.image, f.Moved.To) {
 			p.held[c.name] = "the new digest of " + c.image.tag + " was rolled back, and is not tried again"
 		} else {
-			p.targets = append(p.targets, target{container: c, digest: f.Moved.To})
+			p.targets = append(p.targets, target{container: c, digest: f.Moved.To, reporter: f.Moved.Reporter})
 		}
 	}
 	switch {

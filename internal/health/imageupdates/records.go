@@ -82,6 +82,8 @@ type move struct {
 	// From is the digest of the running image. It is empty if the image was pulled from another repository.
 	From    string `json:"from,omitempty"`
 	ImageID string `json:"imageID"`
+	// Reporter is the node that has reported both digests.
+	Reporter string `json:"reporter,omitempty"`
 }
 
 func (f finding) reportable() bool {

@@ -153,8 +153,7 @@ func (u Updater) confirm(ctx context.Context, w *workload, t target, pin bool, f
 	others = slices.DeleteFunc(others, isFirst)
 	absent = slices.DeleteFunc(absent, isFirst)
 	// A node that takes no new pods of the workload still reports targets while it has an old pod.
-	runsElsewhere := slices.ContainsFunc(w.pods(), func(pod *corev1.Pod) bool { return pod.Spec.NodeName != first })
-	if len(others)+len(absent) == 0 && !runsElsewhere {
+	if len(others)+len(absent) == 0 && t.reporter == first {
 		return nil
 	}
 	if len(others) == 0 && len(absent) > 0 { // or a node could save its lie for the other's next reboot
