@@ -75,6 +75,21 @@ func TestRottenBlobIsFetchedAnew(t *testing.T) {
 	}
 }
 
+func TestChainIDIsRefusedAsDiffID(t *testing.T) {
+	b := newBench(t)
+	img := b.push(t, "app:1", two())
+	must(b.Pull(t.Context(), b.host+"/app:1"))(t)
+	a := must(imagearchive.Open(archiveOf(t, "x:1", img)))(t)
+	defer a.Close()
+	bundle := must(newBundle(a.Images[0].Manifest, a.Images[0].Config, "linux", ""))(t)
+	bundle.config.RootFS.DiffIDs = bundle.chains()[1:]
+	bundle.manifest.Layers = bundle.manifest.Layers[1:]
+	src := &upload{open: func(digest string, _ int64) (io.Reader, error) { return a.Layer(digest) }}
+	if _, err := b.installer.add(t.Context(), src, bundle, naming{}); !errors.Is(err, errDamaged) {
+		t.Errorf("got %v, want %v", err, errDamaged)
+	}
+}
+
 func TestWrongDiffIDIsRefused(t *testing.T) {
 	b := newBench(t)
 	img := must(testimage.Build(testimage.Spec{Layers: two().Layers[:1], Plain: true}))(t)

@@ -255,6 +255,10 @@ func (in *installer) addLayer(
 		return layer{}, err
 	}
 	if have != nil {
+		// The chain ID of a bottom layer is its diff ID, so a config could name the top of another image's chain there.
+		if have.Diff != want.Diff {
+			return layer{}, fmt.Errorf("%w: wanted uncompressed digest %s, got %s", errDamaged, want.Diff, have.Diff)
+		}
 		return *have, nil // it may have been unpacked from a different blob
 	}
 	tmp, err := os.MkdirTemp(in.disk.path("tmp"), "layer-")
