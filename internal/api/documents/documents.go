@@ -22,6 +22,10 @@ import (
 
 const byteOrderMark = "\ufeff"
 
+// maxListType limits the kind and apiVersion of a list together, as JSON, because each item may get a copy.
+// A group has at most 253 characters, and a version and a kind 63 each.
+const maxListType = 400
+
 // Object is one object of a manifest.
 type Object struct {
 	// Document counts from 1, without the documents that are empty or have only comments. The items of a List have the same number.
@@ -165,6 +169,9 @@ func objectsOf(document int, text []byte) ([]Object, error) {
 	if !hasItems || !strings.HasSuffix(kind, "List") {
 		o, err := newObject(document, content)
 		return []Object{o}, err
+	}
+	if listType, err := json.Marshal([]any{kind, fields["apiVersion"]}); err != nil || len(listType) > maxListType {
+		return nil, errors.New("the kind or apiVersion of the list is too long")
 	}
 	objects := make([]Object, len(items))
 	for i, item := range items {

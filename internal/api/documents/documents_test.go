@@ -23,6 +23,8 @@ func TestParse(t *testing.T) {
 		{"an end marker", yaml("a") + "...\n---\n" + yaml("b") + "...\n" + yaml("c"), "1 a, 2 has text after its end"},
 		{"a merged key is overridden", yaml("a, labels: &l {k: v}, annotations: {<<: *l, k: w}"), "1 a"},
 		{"a typed list", "{apiVersion: v1, kind: PodList, items: [{metadata: {name: a}}]}", "1 a"},
+		{"a list with a long kind", "{apiVersion: v1, items: [], kind: " + strings.Repeat("A", 500) + "List}", "1 the kind or apiVersion"},
+		{"a list with a long version", "{kind: AList, items: [], apiVersion: v" + strings.Repeat("<", 99) + "}", "1 the kind or apiVersion"},
 		{"a byte order mark", "\ufeff" + json("a") + json("b"), "1 a, 2 b"},
 		{"broken JSON", json("a") + json("b") + `{"a":`, "1 a, 2 b, 3 unexpected EOF"},
 		{"a duplicate key in YAML", "a: 1\na: 2", `1 line 2: duplicate key "a"`},
