@@ -106,6 +106,9 @@ func reader(manifest []byte) func() ([]byte, error) {
 // yamlToJSON converts the text between two separators. The conversion alone would ignore duplicate keys, and all that
 // follows the first document. Its strict form would refuse a key that overrides a merged key.
 func yamlToJSON(chunk []byte) ([]byte, error) {
+	if err := safeyaml.CheckDirectives(chunk); err != nil {
+		return nil, err
+	}
 	decoder := yaml.NewDecoder(bytes.NewReader(chunk))
 	var root yaml.Node
 	if err := decoder.Decode(&root); errors.Is(err, io.EOF) {

@@ -39,8 +39,11 @@ func UnmarshalStrict(text []byte, into any) error {
 	return yaml.UnmarshalStrict(text, into)
 }
 
-// Check returns ErrAliases for a YAML bomb. It may also return a syntax error.
+// Check returns ErrAliases for a YAML bomb. It may also return a syntax error, or the error of CheckDirectives.
 func Check(text []byte) error {
+	if err := CheckDirectives(text); err != nil {
+		return err
+	}
 	mayHaveAliases := bytes.ContainsRune(text, '&') && bytes.ContainsRune(text, '*')
 	if !mayHaveAliases || json.Valid(text) {
 		return nil

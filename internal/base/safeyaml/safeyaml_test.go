@@ -46,3 +46,26 @@ func TestAliasWithinItsAnchor(t *testing.T) {
 		t.Error("an endless document was converted")
 	}
 }
+
+func TestTagDirectivesAreRefused(t *testing.T) {
+	const document = "%TAG ! prefix\n---\n[!x a]"
+	var little, big []byte
+	for _, unit := range utf16.Encode([]rune("\ufeff" + document)) {
+		little = append(little, byte(unit), byte(unit>>8))
+		big = append(big, byte(unit>>8), byte(unit))
+	}
+	texts := []string{string(little), string(big)}
+	for _, start := range []string{"", "\ufeff", "#\n", "#\r", "#\u0085", "#\u2028", "#\u2029"} {
+		texts = append(texts, start+document)
+	}
+	for _, text := range texts {
+		if Check([]byte(text)) == nil {
+			t.Errorf("%q was accepted", text)
+		}
+	}
+	for _, text := range []string{"file: |\n  %TAG ! prefix\n", "image: a:%TAG%", "%YAML 1.1\n---\na: !!str 1"} {
+		if _, err := ToJSON([]byte(text)); err != nil {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
