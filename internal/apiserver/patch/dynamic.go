@@ -85,6 +85,9 @@ func (t dynamicTypes) ObjectToTyped(obj runtime.Object, opts ...typed.Validation
 	if !typ.IsValid() {
 		return nil, runtime.NewNotRegisteredErrForKind("wherry", obj.GetObjectKind().GroupVersionKind())
 	}
+	if err := checkPaths(typ, content); err != nil {
+		return nil, err
+	}
 	return typ.FromUnstructured(content, opts...)
 }
 

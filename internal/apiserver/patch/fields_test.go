@@ -211,3 +211,23 @@ func BenchmarkLoad(b *testing.B) {
 	runtime.ReadMemStats(&after)
 	b.ReportMetric(float64(after.HeapAlloc-before.HeapAlloc)/1e6, "MB-kept")
 }
+
+func TestKeysDoNotMultiplyErrors(t *testing.T) {
+	kinds, k := table()
+	f := patch.NewFields(kinds)
+	long := strings.Repeat("x", 40<<10)
+	for _, tt := range []struct {
+		name, fields, arg string
+		refused           bool
+	}{
+		{"a long key", "name: " + long, "1,", true},
+		{"a list as the key", "name: [" + long + "]", "1,", true},
+		{"long values", "name: b, workingDir: " + long + ", env: [{name: A, value: " + long + "}]", "a,", false},
+	} {
+		body := web + "      - {" + tt.fields + ", args: [" + strings.Repeat(tt.arg, 1000) + "]}\n"
+		_, err := f.Apply(k, deployment(), []byte(body), "me", "", true)
+		if (err != nil) != tt.refused || err != nil && !strings.Contains(err.Error(), "are too long") {
+			t.Errorf("%s: got %.200v, want a refusal of the keys: %v", tt.name, err, tt.refused)
+		}
+	}
+}

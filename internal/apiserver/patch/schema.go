@@ -115,7 +115,13 @@ func (t mixedTypes) ObjectToTyped(obj runtime.Object, opts ...typed.ValidationOp
 	if !ok {
 		return t.deduced.ObjectToTyped(obj, opts...)
 	}
-	if _, maps := obj.(*unstructured.Unstructured); maps || !slices.Contains(opts, typed.AllowDuplicates) {
+	u, maps := obj.(*unstructured.Unstructured)
+	if maps {
+		if err := checkPaths(known, u.Object); err != nil {
+			return nil, err
+		}
+	}
+	if maps || !slices.Contains(opts, typed.AllowDuplicates) {
 		return t.TypeConverter.ObjectToTyped(obj, opts...)
 	}
 	// An object with a Go type always matches its schema. The check, which takes a

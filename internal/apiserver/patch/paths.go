@@ -1,0 +1,72 @@
+package patch
+
+import (
+	"errors"
+	"fmt"
+
+	smdschema "sigs.k8s.io/structured-merge-diff/v6/schema"
+	"sigs.k8s.io/structured-merge-diff/v6/typed"
+)
+
+// maxPathBytes limits the paths of all values of an object together. The library spells out the whole path, with the keys
+// of maps and lists, for each value that has the wrong type or a conflict.
+const maxPathBytes = 32 << 20
+
+// checkPaths applies maxPathBytes to decoded JSON, which need not match its type.
+func checkPaths(t typed.ParseableType, content map[string]any) error {
+	m := pathMeter{schema: t.Schema}
+	m.add(t.TypeRef, content, 0)
+	if m.total > maxPathBytes {
+		return errors.New("the keys of maps and lists are too long for the number of fields below them")
+	}
+	return nil
+}
+
+// pathMeter sums the lengths of paths, until they exceed maxPathBytes.
+type pathMeter struct {
+	schema *smdschema.Schema
+	total  int64
+}
+
+// add counts a value whose path has the given length, and all values within it.
+func (m *pathMeter) add(ref smdschema.TypeRef, content any, length int) {
+	m.total += int64(length)
+	if m.total > maxPathBytes {
+		return
+	}
+	atom, _ := m.schema.Resolve(ref) // the library reports an unknown type
+	switch content := content.(type) {
+	case map[string]any:
+		for name, entry := range content {
+			m.add(entryType(atom.Map, name), entry, length+len(".")+len(name))
+		}
+	case []any:
+		if atom.List == nil {
+			return // one error for the whole list
+		}
+		for _, item := range content {
+			m.add(atom.List.ElementType, item, length+len("[0]")+keyLength(atom.List.Keys, item))
+		}
+	}
+}
+
+// entryType returns the type of an entry of a map, or the zero type if the schema does not expect the entry.
+func entryType(t *smdschema.Map, name string) smdschema.TypeRef {
+	if t == nil {
+		return smdschema.TypeRef{}
+	}
+	if f, ok := t.FindField(name); ok {
+		return f.Type
+	}
+	return t.ElementType
+}
+
+// keyLength estimates the printed length of the keys of a list's item. The library prints keys of any type.
+func keyLength(keys []string, item any) int {
+	entries, _ := item.(map[string]any)
+	length := 0
+	for _, key := range keys {
+		length += len(key) + len(fmt.Sprintf("=%#v", entries[key]))
+	}
+	return length
+}
