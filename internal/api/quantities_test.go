@@ -29,7 +29,7 @@ func TestLongExponents(t *testing.T) {
 	message := wrapped.GetValue()
 	for quantity, want := range map[string]error{
 		placeholder:    nil,
-		"1000000e-999": nil,
+		"1000000e-300": nil,
 		"1e-999999999": quantities.ErrExponent,
 		"1.E-99999999": quantities.ErrExponent,
 		"1e3294967297": quantities.ErrExponent, // is negative as an int32

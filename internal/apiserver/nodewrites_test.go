@@ -323,7 +323,7 @@ func TestMetricsHaveNoAPIService(t *testing.T) {
 // TestStatusMayRepeatAnyResourcesOfTheSpec checks that no valid pod is left without a status.
 func TestStatusMayRepeatAnyResourcesOfTheSpec(t *testing.T) {
 	c := local(t)
-	limits := "cpu: '1e30', memory: '1e400'"
+	limits := "cpu: '1e30', memory: '1e99'"
 	for i := range 300 {
 		limits += fmt.Sprintf(", a.io/r%d: 1", i)
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/wherry-project/wherry/internal/api"
 )
@@ -20,6 +21,15 @@ func TestOnlyThePatchCanHaveALongExponent(t *testing.T) {
 		_, err := strategic(&corev1.Pod{}, current, []byte(tt.patch), api.ValidateIgnore)
 		if err == nil || !strings.Contains(err.Error(), tt.says) {
 			t.Errorf("%s: got %v, want %q", tt.name, err, tt.says)
+		}
+	}
+}
+
+func TestHugeQuantitiesAreNotStored(t *testing.T) {
+	for text, refused := range map[string]bool{"8Ei": false, "1e99": false, "1000e324": true, "-1000000000000000001e90": true} {
+		pod := &corev1.Pod{Spec: corev1.PodSpec{Overhead: corev1.ResourceList{"cpu": resource.MustParse(text)}}}
+		if err := CheckValues(&api.Kind{Version: "v1", Kind: "Pod"}, pod); (err != nil) != refused {
+			t.Errorf("%s: got %v, want a refusal: %v", text, err, refused)
 		}
 	}
 }

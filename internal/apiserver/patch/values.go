@@ -9,6 +9,7 @@ import (
 	"time"
 
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
@@ -18,6 +19,9 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
+
+// maxQuantity keeps stored quantities cheap to print, and their canonical forms and sums within what package quantities accepts.
+const maxQuantity = 1e100
 
 // CheckValues returns an apierr Invalid error if obj has a value without a valid JSON form, which mainly protobuf bodies can
 // contain. The field manager panics on such a value, and a stored one would break every JSON list of the kind.
@@ -100,6 +104,11 @@ func badStruct(v reflect.Value, depth int) (path, problem string) {
 	case reflect.TypeFor[metav1.Time](), reflect.TypeFor[metav1.MicroTime]():
 		at, _ := reflect.TypeAssert[time.Time](v.Field(0))
 		return "", badTime(at)
+	case reflect.TypeFor[resource.Quantity]():
+		if q, _ := reflect.TypeAssert[resource.Quantity](v); math.Abs(q.AsApproximateFloat64()) > maxQuantity {
+			return "", "must be between -1e100 and 1e100"
+		}
+		return "", ""
 	case reflect.TypeFor[intstr.IntOrString]():
 		if n, _ := reflect.TypeAssert[intstr.IntOrString](v); n.Type != intstr.Int && n.Type != intstr.String {
 			return "", fmt.Sprintf("type must be 0 (integer) or 1 (string), not %d", n.Type)

@@ -4,7 +4,8 @@ import "bytes"
 
 // CheckProtobuf is like CheckJSON for a protobuf message.
 func CheckProtobuf(message []byte, decode func(spoiled []byte) error) error {
-	if spoil(message) == nil {
+	anywhere := func(_, _ []byte) bool { return true } // the tags and lengths around a quantity can look like letters
+	if spoilWhere(message, anywhere) == nil {
 		return nil
 	}
 	// Tags and lengths can look like digits, so only values that are quantities as a whole may change. Without a schema,

@@ -13,11 +13,16 @@ import (
 // maxDigits limits the digits of an exponent.
 const maxDigits = 4
 
+// maxExponent limits the value of an exponent, in both directions. It admits every float64, because a number of JSON
+// cannot be spoiled for quantities alone.
+const maxExponent = 324
+
 // maxRun limits the digits before and after the point. The time to parse and print them is quadratic.
 const maxRun = 1000
 
 // ErrExponent is the error for a quantity with a long exponent or too many digits.
-var ErrExponent = errors.New("the exponent of a quantity must have at most four digits, and its number at most 1,000")
+var ErrExponent = errors.New(
+	"the exponent of a quantity must be -324 to 324 with at most four digits, and its number have at most 1,000")
 
 // Parse is resource.ParseQuantity for text from a user.
 func Parse(text string) (resource.Quantity, error) {
@@ -45,8 +50,11 @@ func try(spoiled []byte, decode func([]byte) error) error {
 	return nil
 }
 
-// spoil returns a copy of text with a letter within each long exponent and each long run of digits, or nil if there is none.
-func spoil(text []byte) (spoiled []byte) {
+// spoil returns a copy of text with a letter within each long or large exponent and each long run of digits, or nil if there is none.
+func spoil(text []byte) []byte { return spoilWhere(text, standsAlone) }
+
+// spoilWhere is spoil with a filter for large exponents, which gets the text before the e and after the digits.
+func spoilWhere(text []byte, counts func(before, after []byte) bool) (spoiled []byte) {
 	mark := func(i int) {
 		if spoiled == nil {
 			spoiled = bytes.Clone(text)
@@ -71,9 +79,31 @@ func spoil(text []byte) (spoiled []byte) {
 		if startsWithDigits(exponent, maxDigits+1) {
 			// The first digits may belong to an escape of JSON, such as \u1e23.
 			mark(len(text) - len(exponent) + maxDigits)
+		} else if n, after := cutNumber(exponent); n > maxExponent && counts(text[:i], after) {
+			mark(i)
 		}
 	}
 	return spoiled
+}
+
+// standsAlone reports whether the number around an exponent is not part of a word, such as a digest or a UID.
+func standsAlone(before, after []byte) bool {
+	if len(after) > 0 && continuesWord(after[0]) {
+		return false
+	}
+	before = bytes.TrimRight(before, "0123456789.+-")
+	return len(before) == 0 || !continuesWord(before[len(before)-1])
+}
+
+func continuesWord(b byte) bool { return b == '-' || ('a' <= b && b <= 'z') }
+
+// cutNumber returns the value of the few digits with which text begins, and the rest.
+func cutNumber(text []byte) (n int, rest []byte) {
+	for len(text) > 0 && isDigit(text[0]) {
+		n = 10*n + int(text[0]-'0')
+		text = text[1:]
+	}
+	return n, text
 }
 
 func startsWithDigits(text []byte, n int) bool {
