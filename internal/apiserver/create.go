@@ -46,7 +46,9 @@ func (s *Server) Create(ctx context.Context, u api.User, t api.Target, obj runti
 	if err := placeIn(k, t, object); err != nil {
 		return api.Value{}, err
 	}
-	if t.Name != "" && object.GetName() != "" && t.Name != object.GetName() {
+	// The request was authorized for the target's name, so the object must not get a generated name either.
+	choosesName := object.GetName() != "" || object.GetGenerateName() != ""
+	if t.Name != "" && choosesName && t.Name != object.GetName() {
 		return api.Value{}, errNames(object.GetName(), t.Name)
 	}
 	if k.Computed {

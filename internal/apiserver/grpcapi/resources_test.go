@@ -385,3 +385,14 @@ func TestKinds(t *testing.T) {
 	}
 	t.Error("no deployments")
 }
+
+func TestCreateForANameGeneratesNoOther(t *testing.T) {
+	r := local(t).dial(asAdmin)
+	const text = `{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "other-"}}`
+	object := &wherryv1.Object{Content: &wherryv1.Object_Json{Json: text}}
+	for name, refused := range map[string]bool{"": false, "granted": true} {
+		if _, err := r.Create(t.Context(), &wherryv1.CreateRequest{Target: maps(name), Object: object}); (err != nil) != refused {
+			t.Errorf("target.name %q: got %v, want a refusal: %v", name, err, refused)
+		}
+	}
+}
