@@ -137,3 +137,21 @@ func TestJSONListDoesNotAllocateForItsItems(t *testing.T) {
 		t.Errorf("a list of 1000 items allocates %.0f times", n)
 	}
 }
+
+// The check for malformed messages must accept all that Kubernetes' encoders write.
+func TestProtobufOfEveryKindIsAccepted(t *testing.T) {
+	complete := testkit.Objects(1).NilChance(0).NumElements(1, 1).MaxDepth(100)
+	for _, k := range kinds.Table().All() {
+		for i, fill := range []*randfill.Filler{complete, testkit.Objects(2), testkit.Objects(3), testkit.Objects(4)} {
+			obj := k.New()
+			fill.Fill(obj)
+			encoded, err := obj.Marshal()
+			if err == nil {
+				_, err = api.Decode(api.MediaProtobuf, api.WrapProtobuf(k.GVK(), encoded), k.GVK(), k.New(), api.ValidateStrict)
+			}
+			if err != nil {
+				t.Errorf("%s %d: %v", k.GVK(), i, err)
+			}
+		}
+	}
+}
