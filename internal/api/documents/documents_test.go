@@ -24,7 +24,7 @@ func TestParse(t *testing.T) {
 		{"a merged key is overridden", yaml("a, labels: &l {k: v}, annotations: {<<: *l, k: w}"), "1 a"},
 		{"a typed list", "{apiVersion: v1, kind: PodList, items: [{metadata: {name: a}}]}", "1 a"},
 		{"a list with a long kind", "{apiVersion: v1, items: [], kind: " + strings.Repeat("A", 500) + "List}", "1 the kind or apiVersion"},
-		{"a list with a long version", "{kind: AList, items: [], apiVersion: v" + strings.Repeat("<", 99) + "}", "1 the kind or apiVersion"},
+		{"a long list version", "{kind: AList, items: [], apiVersion: v" + strings.Repeat("<", 99) + "}", "1 the kind or apiVersion"},
 		{"a directive is refused before parsing", "%TAG ! prefix\r--- [", "1 yaml: %TAG directives"},
 		{"a byte order mark", "\ufeff" + json("a") + json("b"), "1 a, 2 b"},
 		{"broken JSON", json("a") + json("b") + `{"a":`, "1 a, 2 b, 3 unexpected EOF"},
