@@ -215,7 +215,7 @@ func BenchmarkLoad(b *testing.B) {
 func TestKeysDoNotMultiplyErrors(t *testing.T) {
 	kinds, k := table()
 	f := patch.NewFields(kinds)
-	long := strings.Repeat("x", 40<<10)
+	long := strings.Repeat("x", 70<<10)
 	for _, tt := range []struct {
 		name, fields, arg string
 		refused           bool

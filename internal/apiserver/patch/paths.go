@@ -10,7 +10,8 @@ import (
 
 // maxPathBytes limits the paths of all values of an object together. The library spells out the whole path, with the keys
 // of maps and lists, for each value that has the wrong type or a conflict.
-const maxPathBytes = 32 << 20
+// A definition of 1.5 MB without descriptions can need half of the limit.
+const maxPathBytes = 64 << 20
 
 // checkPaths applies maxPathBytes to decoded JSON, which need not match its type.
 func checkPaths(t typed.ParseableType, content map[string]any) error {

@@ -17,7 +17,7 @@ func TestPathsOfCustomResourcesAreLimited(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	obj := &api.Dynamic{Content: map[string]any{strings.Repeat("x", 40<<10): make([]any, 1000)}}
+	obj := &api.Dynamic{Content: map[string]any{strings.Repeat("x", 70<<10): make([]any, 1000)}}
 	obj.SetGroupVersionKind(k.GVK())
 	if _, err := converter.ObjectToTyped(obj); err == nil || !strings.Contains(err.Error(), "are too long") {
 		t.Errorf("got %.200v, want a refusal of the keys", err)
