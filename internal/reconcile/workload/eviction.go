@@ -2,7 +2,6 @@ package workload
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -57,13 +56,11 @@ func ToleratedUntil(tolerations []corev1.Toleration, taints []corev1.Taint, now 
 func ForceDelete(ctx context.Context, w reconcile.Writer, p *corev1.Pod, why string) error {
 	if !podstate.Done(p) {
 		next := p.DeepCopy()
-		next.ResourceVersion = "" // the UID remains a precondition
 		next.Status.Phase = corev1.PodFailed
 		if why != "" {
 			podstate.SetDisrupted(next, "DeletionByPodGC", why, time.Now())
 		}
-		// The pod's node writes the status too, which therefore must not prevent the deletion.
-		if _, err := w.UpdateStatus(ctx, next); err != nil && !errors.Is(err, apierr.ErrInvalid) {
+		if _, err := w.UpdateStatus(ctx, next); err != nil {
 			return apierr.IgnoreNotFound(err)
 		}
 	}
