@@ -22,7 +22,7 @@ const maxRun = 1000
 
 // ErrExponent is the error for a quantity with a long exponent or too many digits.
 var ErrExponent = errors.New(
-	"the exponent of a quantity must be -324 to 324 with at most four digits, and its number have at most 1,000")
+	"the exponent of a quantity must be -324 to 324 with at most four digits, and its number may have at most 1,000 digits")
 
 // Parse is resource.ParseQuantity for text from a user.
 func Parse(text string) (resource.Quantity, error) {
@@ -95,7 +95,12 @@ func standsAlone(before, after []byte) bool {
 	return len(before) == 0 || !continuesWord(before[len(before)-1])
 }
 
-func continuesWord(b byte) bool { return b == '-' || ('a' <= b && b <= 'z') }
+// continuesWord includes capital letters, which JSON's escapes may have, as in \u4E8E.
+func continuesWord(b byte) bool {
+	lower := 'a' <= b && b <= 'z'
+	upper := 'A' <= b && b <= 'Z'
+	return b == '-' || lower || upper
+}
 
 // cutNumber returns the value of the few digits with which text begins, and the rest.
 func cutNumber(text []byte) (n int, rest []byte) {

@@ -30,7 +30,10 @@ func TestEveryCostlyFormIsRefused(t *testing.T) {
 }
 
 func TestOrdinaryTextIsDecodedOnce(t *testing.T) {
-	for _, text := range []string{`"sha256:1e999ab3e4567"`, `"1234e567-e999-4000-a000-0000000e9999"`, `[1.7976931348623157e+308,5e-324]`} {
+	for _, text := range []string{
+		`"sha256:1e999ab3e4567"`, `"1234e567-e999-4000-a000-0000000e9999"`, `[1.7976931348623157e+308,5e-324]`,
+		`"\u4E8E2024"`, `"\uD83D\uDE801"`,
+	} {
 		if CheckJSON([]byte(text), func([]byte) error { return ErrExponent }) != nil {
 			t.Errorf("%s was decoded for the check", text)
 		}
