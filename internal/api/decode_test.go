@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -24,7 +25,7 @@ func TestDecodeGivesBackWhatWasEncoded(t *testing.T) {
 	}
 	for media, encode := range map[string]func() ([]byte, error){
 		api.MediaJSON:     func() ([]byte, error) { return api.EncodeJSON(pod) },
-		api.MediaYAML:     func() ([]byte, error) { return api.EncodeYAML(pod) },
+		api.MediaYAML:     func() ([]byte, error) { return yaml.Marshal(pod) },
 		api.MediaProtobuf: func() ([]byte, error) { return api.EncodeProtobuf(pod) },
 	} {
 		b, err := encode()

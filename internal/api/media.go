@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"sigs.k8s.io/yaml"
 )
 
 // The media types of objects in HTTP requests and responses.
@@ -36,15 +35,6 @@ func EncodeJSON(obj runtime.Object) ([]byte, error) {
 		return nil, fmt.Errorf("encode %T as JSON: %w", obj, err)
 	}
 	return append(b, '\n'), nil
-}
-
-// EncodeYAML encodes an object as a YAML document.
-func EncodeYAML(obj runtime.Object) ([]byte, error) {
-	b, err := yaml.Marshal(obj)
-	if err != nil {
-		return nil, fmt.Errorf("encode %T as YAML: %w", obj, err)
-	}
-	return b, nil
 }
 
 // EncodeProtobuf encodes an object as a Kubernetes protobuf document, with the kind from its

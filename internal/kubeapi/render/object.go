@@ -43,7 +43,7 @@ func Object(w io.Writer, f Form, obj runtime.Object) error {
 	case api.MediaYAML:
 		b, err = api.EncodeJSON(obj)
 		if err == nil && mayIndent(b) {
-			b, err = api.EncodeYAML(obj)
+			b, err = toYAML(b)
 		}
 	default:
 		b, err = api.EncodeJSON(obj)
