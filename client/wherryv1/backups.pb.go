@@ -88,8 +88,8 @@ type ConfigureBackupsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Required. /DIRECTORY, NODE:/DIRECTORY, or an address of restic with sftp:, s3: or rest:.
 	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	// The text of a login file, see docs/guides/backup.md.
-	Login string `protobuf:"bytes,2,opt,name=login,proto3" json:"login,omitempty"`
+	// The text of a credentials file, see docs/guides/backup.md.
+	Credentials string `protobuf:"bytes,2,opt,name=credentials,proto3" json:"credentials,omitempty"`
 	// Required. The passphrase of the repository.
 	Passphrase string `protobuf:"bytes,3,opt,name=passphrase,proto3" json:"passphrase,omitempty"`
 	// Only check the request. The location is not tried, because that writes to it.
@@ -135,9 +135,9 @@ func (x *ConfigureBackupsRequest) GetAddress() string {
 	return ""
 }
 
-func (x *ConfigureBackupsRequest) GetLogin() string {
+func (x *ConfigureBackupsRequest) GetCredentials() string {
 	if x != nil {
-		return x.Login
+		return x.Credentials
 	}
 	return ""
 }
@@ -717,10 +717,10 @@ var File_wherry_v1_backups_proto protoreflect.FileDescriptor
 
 const file_wherry_v1_backups_proto_rawDesc = "" +
 	"\n" +
-	"\x17wherry/v1/backups.proto\x12\twherry.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8e\x01\n" +
+	"\x17wherry/v1/backups.proto\x12\twherry.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9a\x01\n" +
 	"\x17ConfigureBackupsRequest\x12\x18\n" +
-	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
-	"\x05login\x18\x02 \x01(\tR\x05login\x12\x1e\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12 \n" +
+	"\vcredentials\x18\x02 \x01(\tR\vcredentials\x12\x1e\n" +
 	"\n" +
 	"passphrase\x18\x03 \x01(\tR\n" +
 	"passphrase\x12#\n" +

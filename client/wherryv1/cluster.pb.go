@@ -979,7 +979,7 @@ func (x *ListMembersResponse) GetRevision() int64 {
 	return 0
 }
 
-// Member is a controld in the cluster.
+// Member is a machine of the control plane. It runs controld.
 type Member struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The member's Raft identity.
@@ -2051,7 +2051,7 @@ type GetVersionsResponse struct {
 	// The newest level that all members and nodes understand. While a member does not
 	// respond, it is the cluster's current level.
 	PossibleLevel int32 `protobuf:"varint,2,opt,name=possible_level,json=possibleLevel,proto3" json:"possible_level,omitempty"`
-	// The controld of each member.
+	// The version of controld on each member.
 	Members []*ProgramVersion `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
 	// The noded of each node.
 	Nodes         []*ProgramVersion `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
@@ -2117,7 +2117,7 @@ func (x *GetVersionsResponse) GetNodes() []*ProgramVersion {
 	return nil
 }
 
-// ProgramVersion describes the controld or noded of one machine.
+// ProgramVersion describes controld or noded on one machine.
 type ProgramVersion struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the member or node.
