@@ -38,8 +38,8 @@ const (
 	kubeletPort = 10250
 	// maxImages limits how many images the status lists.
 	maxImages = 50
-	// maxPorts limits how many ports in use the node reports. The API refuses a Node with more than 256 KiB
-	// of annotations.
+	// maxPorts limits how many ports in use the node reports. The API allows their annotation 108 KiB,
+	// and a port takes up to 11 bytes.
 	maxPorts = 10_000
 	// statusEvery is how often the node checks its own status; it reports only changes.
 	statusEvery = 10 * time.Second

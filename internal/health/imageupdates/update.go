@@ -158,7 +158,7 @@ func (u Updater) confirm(ctx context.Context, w *workload, t target, pin bool, f
 	}
 	if len(others) == 0 && len(absent) > 0 { // or a node could save its lie for the other's next reboot
 		return postponement(fmt.Sprintf("node %s has to confirm the digest of %s, but is down, cordoned or under pressure; "+
-			"bring it back, or keep the workload from it by a taint", absent[0], t.image.tag))
+			"bring it back, remove it, or keep the workload from it by a taint of your own", absent[0], t.image.tag))
 	}
 	name := t.image.tag
 	if pin { // the tag has left the digest

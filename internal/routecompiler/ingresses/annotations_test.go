@@ -203,7 +203,7 @@ func TestClientCannotChooseTheAuthServer(t *testing.T) {
 	c.expect("[] />503\n*.x[a] />503\nx[a] />a/web", "a/x: host *.x answer 503", "a/x: catch-all host answer 503")
 }
 
-func TestClientCannotChooseTheAuthServer(t *testing.T) {
+func TestVariablesCannotFormTheAuthServersHost(t *testing.T) {
 	for _, tt := range []struct {
 		template string
 		valid    bool

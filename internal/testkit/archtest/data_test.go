@@ -116,7 +116,7 @@ func TestNoAdviceToRemove(t *testing.T) {
 	if err != nil || len(pages) == 0 {
 		t.Fatal(pages, err)
 	}
-	for _, name := range append(pages, "README.md") {
+	for _, name := range append(pages, "README.md", "docs/README.md") {
 		text, err := fs.ReadFile(root, name)
 		if err != nil {
 			t.Fatal(err)

@@ -124,6 +124,6 @@ func TestReference(t *testing.T) {
 		table("path", func(c constant) bool { return c.marked("file") }, `^/(etc|var/lib|run)/wherry/[\w./-]+$`))
 	slices.SortStableFunc(constants, func(a, b constant) int { return cmp.Compare(len(a.value), len(b.value)) })
 	Page(t, "ports", "# Ports\n\nBesides these ports, nodes have those of Services of type LoadBalancer: 80 and 443 for the ingress.\n"+
-		"[security-reference.md](security.md#ports) says what protects them.\n\n"+
+		"[security.md](security.md#ports) says what protects them.\n\n"+
 		table("port", func(c constant) bool { return c.marked("port") }, `^\z.`))
 }
