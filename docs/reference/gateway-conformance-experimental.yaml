@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2027-01-02T02:55:53Z"
+date: "2027-01-02T17:42:34Z"
 gatewayAPIChannel: experimental
 gatewayAPIVersion: v1.6.3
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: wherry-project
   project: wherry
   url: https://github.com/wherry-project/wherry
-  version: v0.0.0-2214-g81b5652a29a3
+  version: v0.0.0-2400-ge55f4450ccfe
 kind: ConformanceReport
 mode: default
 profiles:
