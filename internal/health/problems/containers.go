@@ -152,8 +152,8 @@ func (t troubledPod) crashLoop(c corev1.ContainerStatus) *Finding {
 	switch checks := fatalChecks(spec); {
 	case last.Reason == oomKilled:
 		t.explainOutOfMemory(f, spec)
-	case last.Reason == "StartError":
-		f.Cause = "container " + c.Name + " cannot start its program, which is missing or not executable"
+	case last.Reason == startError:
+		f.Cause = describeStartError(c.Name)
 		f.Log = nil
 		t.workload.suggestEdit(f, "Correct the command or the image; the pod's Events have the details")
 	case len(checks) > 0 && wasStopped(last):
@@ -167,7 +167,14 @@ func (t troubledPod) crashLoop(c corev1.ContainerStatus) *Finding {
 	return f
 }
 
-const oomKilled = "OOMKilled"
+const (
+	oomKilled  = "OOMKilled"
+	startError = "StartError"
+)
+
+func describeStartError(container string) string {
+	return "container " + container + " cannot start its program, which is missing or not executable"
+}
 
 func (t troubledPod) explainOutOfMemory(f *Finding, c corev1.Container) {
 	f.Reason = "OutOfMemory"
@@ -250,6 +257,9 @@ func describeExit(p *corev1.Pod) string {
 		return "its containers were stopped"
 	}
 	end := c.State.Terminated
+	if end.Reason == startError {
+		return describeStartError(c.Name)
+	}
 	return fmt.Sprintf("container %s ended with exit code %d (%s)", c.Name, end.ExitCode, end.Reason)
 }
 
