@@ -93,7 +93,8 @@ host() {
 	done
 	while :; do
 		boot "$1" &
-		wait $! || (($? == 133)) || return
+		wait $! && return # the host has powered off
+		(($? == 133)) || return
 		ip link delete "h$1"
 		ip netns delete "h$1"
 	done
