@@ -44,7 +44,7 @@ func (c *ingressCommands) ca() *cobra.Command {
 			secret, err := kube.CoreV1().Secrets(routing.Namespace).Get(ctx, routing.CASecret, metav1.GetOptions{})
 			switch {
 			case apierrors.IsNotFound(err):
-				return errors.New("the ingress CA does not exist yet: it is created when an Ingress with the " +
+				return errors.New("the ingress CA does not exist yet: it is created a few seconds after an Ingress with the " +
 					`annotation wherry.dev/certificates: "true" lists a host such as app.home.arpa in spec.tls, ` +
 					"or a Gateway's listener for such a host has that option in tls.options (see the setting ingress-ca-domains)")
 			case apierrors.IsForbidden(err):
