@@ -21,8 +21,8 @@ func recoverCommand() *cobra.Command {
 			"The command shows this member's state and what may be lost, and asks for confirmation. " +
 			"controld must not be running here, and the lost members must never start again with their old data: " +
 			"they join again with `controld leave` and " + member.RejoinLine + ". " +
-			"If several members survive, compare them with --show on each, recover the one with the highest last entry, " +
-			"and join the others again too.",
+			"If several members survive, compare their last entries with --show, first by term and then by number. " +
+			"Recover the member with the highest entry, and join the others again too.",
 		Example: "  systemctl stop controld && controld recover && systemctl start controld\n  controld recover --show",
 	}
 	ask := confirmationFlags(cmd, "Continue the cluster with this member alone?")
