@@ -494,6 +494,9 @@ func place(volume, rel string, dir bool) error {
 	default:
 		return nil
 	}
+	if err := reserveMountpoint(volume, rel); err != nil {
+		return err
+	}
 	fresh := filepath.Join(volume, "..place")
 	if err := os.RemoveAll(fresh); err != nil {
 		return err

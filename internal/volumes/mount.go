@@ -55,7 +55,7 @@ func (s *Store) SubPath(_ context.Context, podID, mount, volume, sub string) (st
 		return "", fmt.Errorf("%s: the path has more than %d bytes; shorten it", messages.SubPath(sub[:longest]), longest)
 	}
 	target := beneath.Join(s.pod(podID), subPaths, mount)
-	err := clearAt(target)
+	err := errors.Join(clearAt(target), os.RemoveAll(originLink(target)))
 	if err == nil {
 		err = showAt(target, volume, sub)
 	}
@@ -78,6 +78,9 @@ func showAt(target, volume, sub string) error {
 		return err
 	}
 	defer f.Close()
+	if err := recordOrigin(target, beneath.Path(volume, sub)); err != nil {
+		return err
+	}
 	return pinAt(f, target)
 }
 
