@@ -103,6 +103,11 @@ func (f *Fields) Apply(k *api.Kind, live api.Object, patch []byte, manager, subr
 	if err := api.CheckQuantities(wanted.Object, k.New()); err != nil {
 		return nil, apierr.BadRequest("%w", err)
 	}
+	if !force {
+		if err := checkOwners(live.GetManagedFields(), manager, subresource); err != nil {
+			return nil, err
+		}
+	}
 	fm, err := f.manager(k, subresource)
 	if err != nil {
 		return nil, err
