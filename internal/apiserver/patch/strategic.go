@@ -61,6 +61,14 @@ func merge(before, changes map[string]any, schema runtime.Object) (after map[str
 			err = apierr.BadRequest("the strategic merge patch does not fit the object: %v", p)
 		}
 	}()
+	tags, err := strategicpatch.NewPatchMetaFromStruct(schema)
+	if err != nil {
+		return nil, apierr.BadRequest("%w", err)
+	}
+	var meter mergeMeter
+	if err := meter.addMaps(tags, operands{live: []any{before}, patches: []any{changes}}); err != nil {
+		return nil, err
+	}
 	after, err = strategicpatch.StrategicMergeMapPatch(before, changes, schema)
 	switch {
 	case err == nil:
