@@ -4,9 +4,12 @@
 package patch
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"strconv"
+	"strings"
 	"sync"
 
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
@@ -28,6 +31,9 @@ const (
 	// maxCopied bounds by how many bytes the copy operations of a JSON patch may
 	// enlarge an object.
 	maxCopied = 3 << 20
+	// maxShiftedItems bounds the insertions and removals by index in a JSON patch, times the items that a list can have.
+	// The library copies the list each time.
+	maxShiftedItems = 100_000_000
 )
 
 // boundCopies sets the library's limit, which is a global variable.
@@ -115,7 +121,12 @@ func patchJSON(doc []byte, pt types.PatchType, patch []byte) (after []byte, foun
 // operations applies a JSON patch.
 func operations(doc, patch []byte) ([]byte, error) {
 	boundCopies()
-	ops, err := jsonpatch.DecodePatch(patch)
+	// Each copy operation would read the white space in a value again, which maxCopied does not count.
+	var compact bytes.Buffer
+	if err := json.Compact(&compact, patch); err != nil {
+		return nil, apierr.BadRequest("%w", err)
+	}
+	ops, err := jsonpatch.DecodePatch(compact.Bytes())
 	if err != nil {
 		return nil, apierr.BadRequest("%w", err)
 	}
@@ -125,11 +136,33 @@ func operations(doc, patch []byte) ([]byte, error) {
 	if err := checkOperations(ops, len(doc)+len(patch)); err != nil {
 		return nil, err
 	}
+	items := bytes.Count(doc, []byte(",")) + bytes.Count(patch, []byte(","))
+	if shifts(ops)*int64(items) > maxShiftedItems {
+		return nil, apierr.TooLarge("at this size, a JSON patch cannot insert or remove so many list items; update the object instead")
+	}
 	after, err := ops.Apply(doc)
 	if err != nil {
 		return nil, unprocessable(err)
 	}
 	return after, nil
+}
+
+// shifts counts the insertions and removals at what may be an index of a list.
+func shifts(ops jsonpatch.Patch) int64 {
+	var n int64
+	for _, op := range ops {
+		if kind := op.Kind(); kind == "test" || kind == "replace" {
+			continue
+		}
+		path, _ := op.Path() // the library reports a missing path
+		from, _ := op.From()
+		for _, p := range []string{path, from} {
+			if _, err := strconv.Atoi(p[strings.LastIndex(p, "/")+1:]); err == nil {
+				n++
+			}
+		}
+	}
+	return n
 }
 
 // invalid returns the error for a patched object that is not valid for its kind.
