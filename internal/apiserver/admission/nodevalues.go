@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"unicode"
+	"unicode/utf8"
 
 	"k8s.io/apimachinery/pkg/api/resource"
 
@@ -80,9 +81,10 @@ var valueRules = func() map[string]valueRule {
 			ContainerStateTerminated.containerID ImageVolumeStatus.imageRef ResourceHealth.resourceID
 			ObjectReference.kind ObjectReference.namespace ObjectReference.name ObjectReference.uid ObjectReference.apiVersion
 			ObjectReference.resourceVersion ObjectReference.fieldPath`},
-		{valueRule{bytes: 16 << 10}, `NodeCondition.message NodeStatus.volumesInUse PodStatus.message PodCondition.message
+		{valueRule{bytes: 16 << 10}, `NodeCondition.message PodStatus.message PodCondition.message
 			ContainerStatus.image ContainerStateWaiting.message ContainerStateTerminated.message VolumeMountStatus.mountPath
 			ResourceHealth.message Event.message`},
+		{valueRule{bytes: 16 << 10, entries: 4096}, "NodeStatus.volumesInUse"},
 		{valueRule{entries: 256}, `NodeStatus.conditions NodeStatus.images NodeStatus.runtimeHandlers PodStatus.conditions
 			PodStatus.hostIPs PodStatus.podIPs ObjectMeta.ownerReferences`},
 		{valueRule{entries: 1024, checkedElsewhere: true}, "ObjectMeta.labels NodeSpec.taints CSINodeSpec.drivers"},
@@ -239,6 +241,8 @@ func (v *valueWalk) text(value reflect.Value, field string, rule valueRule) {
 		if short := rule.shortened(text); v.shorten && short != text {
 			value.SetString(short)
 		}
+	case !utf8.ValidString(text):
+		v.refuse(field, text, "it must be valid UTF-8")
 	case len(text) > rule.bytes || !rule.syntax.MatchString(text):
 		v.refuse(field, text, "it must have at most %d bytes and match %s", rule.bytes, rule.syntax)
 	}
@@ -250,9 +254,7 @@ func (v *valueWalk) refuse(field, value, format string, args ...any) {
 
 // shortened returns free text as it is stored.
 func (r valueRule) shortened(text string) string {
-	if len(text) > r.bytes {
-		text = strings.ToValidUTF8(text[:r.bytes], "")
-	}
+	text = strings.ToValidUTF8(text[:min(len(text), r.bytes)], "")
 	if !r.singleLine {
 		return text
 	}

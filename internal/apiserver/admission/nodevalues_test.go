@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/validation"
 
 	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // TestEveryValueOfANodeHasARule fails if a field is added to NodeWrites, or to Kubernetes' types, without a rule.
@@ -79,5 +80,22 @@ func TestNodeLeavesRoomForAnnotations(t *testing.T) {
 	}
 	if limit := validation.TotalAnnotationSizeLimitB - 64<<10; total > limit {
 		t.Errorf("a node may write %d bytes of annotations, want at most %d", total, limit)
+	}
+}
+
+// An invalid byte grows to three when an object is patched, and server-side apply refuses an object with a very long list.
+func TestNodeValuesLeaveAnObjectPatchable(t *testing.T) {
+	for field, value := range map[string]any{
+		claims.UnclaimedAnnotation: "{\xff}",
+		"NodeStatus.volumesInUse":  make([]string, 10_001),
+	} {
+		var walk valueWalk
+		walk.value(reflect.ValueOf(value), field)
+		if len(walk.bad) != 1 {
+			t.Errorf("%s has %d refused values, want 1", field, len(walk.bad))
+		}
+	}
+	if got := valueRules["NodeCondition.message"].shortened("a\xffb"); got != "ab" {
+		t.Errorf("a message is stored as %q, want ab", got)
 	}
 }
