@@ -33,6 +33,8 @@ type Route struct {
 	Spec   *routes.Spec
 	// Parents has an entry for each of the route's parents that is Wherry's.
 	Parents []*Parent
+	// LacksParent means that the route names a Gateway or a ListenerSet that does not exist.
+	LacksParent bool
 	// Excess means that the namespace has too many routes to find this route's listeners.
 	Excess bool
 	// Protection is the name of another implementation's policy for the route, or empty.
@@ -77,7 +79,8 @@ func (m *Model) readRoutes() {
 			r := &Route{Object: obj, Source: sourceOf(k.kind, obj), Spec: &routes.Spec{}}
 			r.Required = len(Requirements(obj)) > 0
 			r.checked = m.cache.statusChecks.Get(obj, func() *statusCheck { return &statusCheck{} })
-			if m.classes.hasOwn() { // otherwise, only an old status is of interest
+			// Without a class, only an old status and the recorded hosts that the route names are of interest.
+			if m.classes.hasOwn() || len(m.env.Owners) > 0 {
 				r.Spec = m.cache.routeSpecs.GetForSpec(obj, func() *routes.Spec {
 					return routes.Parse(k.kind, k.kind+"/"+obj.Namespace+"/"+obj.Name, obj.Content["spec"])
 				})
@@ -89,7 +92,7 @@ func (m *Model) readRoutes() {
 }
 
 func (m *Model) attachRoutes() {
-	if !m.env.Enabled {
+	if !m.env.Enabled || !m.classes.hasOwn() {
 		return
 	}
 	effort := map[string]int{} // by namespace
@@ -114,6 +117,7 @@ func (m *Model) addParent(r *Route, ref gatewayv1.ParentReference, effort map[st
 		return
 	}
 	owner, exists := m.parents[key]
+	r.LacksParent = r.LacksParent || !exists
 	if !exists && effort[namespace] <= maxEffort {
 		m.problems.report(r.Object, routes.Faultf(gatewayv1.RouteReasonNoMatchingParent, "the %s %s/%s does not exist, so it does not "+
 			"serve the route; correct the name and the namespace in spec.parentRefs", or(ref.Kind, kindGateway), key.Namespace, key.Name),

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	networkingv1 "k8s.io/api/networking/v1"
+
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routing"
@@ -21,6 +23,7 @@ type inputs struct {
 	entrances []*entrance
 	ingresses []*ingress // the oldest first
 	routes    []*route   // the oldest first
+	unserved  []*networkingv1.Ingress
 }
 
 // build makes a Config in which no namespace exceeds one limit.
@@ -105,15 +108,10 @@ func (c *Compiler) newBuild(in inputs, limit int) *build {
 // fill completes the Config. It takes the old record of owners, and returns the new record. It must be called only once.
 func (b *build) fill(old map[string]string) map[string]string {
 	claimants := slices.Clip(b.in.ingresses)
-	waiting := map[string]bool{}
 	for _, r := range b.in.routes {
 		claimants = append(claimants, r.ingress)
-		// While its Gateway is replaced, nothing tells which name such a route had from its listener.
-		if len(r.places) == 0 && forwards(r.Route) && slices.Contains(r.Spec.Hostnames, routing.AnyHost) {
-			waiting[r.Namespace] = true
-		}
 	}
-	record := b.owners.assign(claimants, old, waiting)
+	record := b.owners.assign(claimants, old, b.in.retained(old))
 	b.owners.noteAttachments(b.in.routes)
 	for _, e := range b.in.entrances {
 		b.addIngresses(e)

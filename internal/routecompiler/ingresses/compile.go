@@ -92,7 +92,7 @@ func (c *Compiler) Compile(objects Objects) Result {
 	if !in.settings.Enabled {
 		return out // the hosts keep their owners
 	}
-	out.Served = served(objects)
+	out.Served, in.unserved = splitByClass(objects)
 	in.ingresses = c.readIngresses(out.Served, in.classes)
 	in.routes = c.readRoutes(in.model)
 	b, record := c.buildWithinLimits(in, out.Owners.Data)
@@ -144,17 +144,23 @@ func (c *Compiler) buildWithinLimits(in inputs, old map[string]string) (*build, 
 	}
 }
 
-// served returns the Ingresses of Wherry's classes, the oldest first.
-func served(objects Objects) []*networkingv1.Ingress {
+// splitByClass returns the Ingresses of Wherry's classes, the oldest first, and the remaining Ingresses.
+func splitByClass(objects Objects) (served, unserved []*networkingv1.Ingress) {
 	classes := objects.Classes()
-	list := slices.DeleteFunc(slices.Clone(objects.Ingresses()), func(ing *networkingv1.Ingress) bool { return !Ours(ing, classes) })
-	slices.SortFunc(list, func(a, b *networkingv1.Ingress) int {
+	for _, ing := range objects.Ingresses() {
+		if Ours(ing, classes) {
+			served = append(served, ing)
+		} else {
+			unserved = append(unserved, ing)
+		}
+	}
+	slices.SortFunc(served, func(a, b *networkingv1.Ingress) int {
 		if order := a.CreationTimestamp.Compare(b.CreationTimestamp.Time); order != 0 {
 			return order
 		}
 		return byName(a, b)
 	})
-	return list
+	return served, unserved
 }
 
 func byName(a, b metav1.Object) int {

@@ -78,6 +78,71 @@ func isExact(name string) bool { return name != routing.AnyHost && !isWildcard(n
 
 func recordKey(name string) string { return strings.Replace(name, "*", "_", 1) }
 
+func hostOfKey(key string) string {
+	if domain, ok := strings.CutPrefix(key, "_."); ok {
+		return "*." + domain
+	}
+	return key
+}
+
+// hostClaim is a host name in an object of a namespace.
+type hostClaim struct{ namespace, name string }
+
+// retained returns the recorded hosts that their owners name in an Ingress that is not served, or cover with a route that waits for
+// a listener. Another namespace could otherwise take a host while a class or a Gateway is replaced.
+func (in inputs) retained(record map[string]string) (hosts []string) {
+	named := in.unservedClaims()
+	waiting := in.waitingClaims()
+	if len(named) == 0 && len(waiting) == 0 {
+		return nil
+	}
+	for key, owner := range record {
+		name := hostOfKey(key)
+		kept := named[hostClaim{owner, name}]
+		for written := range routing.Covering(name) {
+			if written != routing.AnyHost || isExact(name) { // a route without host names claims no wildcard
+				kept = kept || waiting[hostClaim{owner, written}]
+			}
+		}
+		if kept {
+			hosts = append(hosts, name)
+		}
+	}
+	return hosts
+}
+
+func (in inputs) unservedClaims() map[hostClaim]bool {
+	claims := map[hostClaim]bool{}
+	for _, ing := range in.unserved {
+		for _, r := range ing.Spec.Rules {
+			claims[hostClaim{ing.Namespace, r.Host}] = true
+		}
+		for _, t := range ing.Spec.TLS {
+			for _, name := range t.Hosts {
+				claims[hostClaim{ing.Namespace, name}] = true
+			}
+		}
+	}
+	return claims
+}
+
+// waitingClaims returns the host names of the routes that lack a parent or all listeners. Nothing tells to which hosts the missing
+// listeners had narrowed these names.
+func (in inputs) waitingClaims() map[hostClaim]bool {
+	claims := map[hostClaim]bool{}
+	for _, r := range in.routes {
+		if len(r.places) > 0 && !r.LacksParent {
+			continue
+		}
+		for _, name := range r.Spec.Hostnames {
+			if name != routing.AnyHost || forwards(r.Route) {
+				claims[hostClaim{r.Namespace, name}] = true
+			}
+		}
+	}
+	return claims
+}
+
 // hostOwners decides which namespaces may serve which host.
 type hostOwners struct {
 	budget   *budget
@@ -87,8 +152,8 @@ type hostOwners struct {
 
 // assign creates the hosts, and returns the new record. A namespace keeps a recorded host while any of its Ingresses
 // or routes names the host. A canary acquires no host.
-// The waiting namespaces keep all their recorded hosts but wildcards.
-func (o *hostOwners) assign(list []*ingress, old map[string]string, waiting map[string]bool) map[string]string {
+// The retained hosts keep their recorded owners too.
+func (o *hostOwners) assign(list []*ingress, old map[string]string, retained []string) map[string]string {
 	record := make(map[string]string, len(old))
 	sizes := map[string]int{}
 	total := 0
@@ -100,10 +165,8 @@ func (o *hostOwners) assign(list []*ingress, old map[string]string, waiting map[
 		total += cost(name, namespace)
 	}
 	o.hosts[routing.AnyHost] = &host{Host: &routing.Host{}}
-	for key, namespace := range old {
-		if waiting[namespace] && !strings.HasPrefix(key, recordKey("*")) {
-			assign(key, namespace)
-		}
+	for _, name := range retained {
+		assign(name, old[recordKey(name)])
 	}
 	var claimants []*ingress
 	for _, in := range list {
