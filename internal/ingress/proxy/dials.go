@@ -5,6 +5,8 @@ import (
 	"crypto/tls"
 	"net"
 	"net/http"
+	"sync/atomic"
+	"time"
 
 	"github.com/wherry-project/wherry/internal/base/certparse"
 )
@@ -61,5 +63,39 @@ func startTLS(ctx context.Context, conn net.Conn, config *tls.Config) (net.Conn,
 		conn.Close()
 		return nil, err
 	}
-	return secure, nil
+	if secure.ConnectionState().NegotiatedProtocol == "h2" {
+		return secure, nil // net/http needs a *tls.Conn for HTTP/2, and bounds its Close itself
+	}
+	return &backendTLSConn{Conn: secure}, nil
+}
+
+// closeNotifyTimeout limits the time for sending close_notify. net/http has the same limit for HTTP/2.
+const closeNotifyTimeout = 250 * time.Millisecond
+
+// backendTLSConn closes without waiting for the server. tls.Conn.Close blocks for as long as the reply to a KeyUpdate cannot be
+// sent, and net/http calls Close under the lock of a pool, which the auth-urls of several namespaces may share.
+type backendTLSConn struct {
+	*tls.Conn
+	closed atomic.Bool
+}
+
+// Write fails as soon as Close was called, so the transport knows that it may repeat the request.
+func (c *backendTLSConn) Write(p []byte) (int, error) {
+	if c.closed.Load() {
+		return 0, net.ErrClosed
+	}
+	return c.Conn.Write(p)
+}
+
+// Close returns at once. The socket is closed within closeNotifyTimeout.
+func (c *backendTLSConn) Close() error {
+	if c.closed.Swap(true) {
+		return net.ErrClosed
+	}
+	go func() {
+		force := time.AfterFunc(closeNotifyTimeout, func() { _ = c.NetConn().Close() })
+		defer force.Stop()
+		_ = c.Conn.Close() // closes the socket even if it fails
+	}()
+	return nil
 }

@@ -109,10 +109,13 @@ func (s *transports[K]) retain(wanted func(K) bool) {
 	for key, t := range s.byKey {
 		if !wanted(key) {
 			delete(s.byKey, key)
-			t.CloseIdleConnections()
+			startClosingIdle(t)
 		}
 	}
 }
+
+// startClosingIdle does not wait: net/http closes HTTP/2 connections one by one, and the server can delay each by 250 ms.
+func startClosingIdle(t *http.Transport) { go t.CloseIdleConnections() }
 
 func (s *transports[K]) closeIdle() { s.retain(func(K) bool { return false }) }
 
@@ -126,7 +129,7 @@ func (e *endpoint) closeIdle() {
 	e.verified.closeIdle()
 	for i := range e.transports {
 		if t := e.transports[i].Load(); t != nil {
-			t.CloseIdleConnections()
+			startClosingIdle(t)
 		}
 	}
 }
