@@ -103,8 +103,9 @@ func (f *Fields) Apply(k *api.Kind, live api.Object, patch []byte, manager, subr
 	if err := api.CheckQuantities(wanted.Object, k.New()); err != nil {
 		return nil, apierr.BadRequest("%w", err)
 	}
+	owners := readableOwners(live)
 	if !force {
-		if err := checkOwners(live.GetManagedFields(), manager, subresource); err != nil {
+		if err := checkOwners(owners, manager, subresource); err != nil {
 			return nil, err
 		}
 	}
@@ -114,6 +115,7 @@ func (f *Fields) Apply(k *api.Kind, live api.Object, patch []byte, manager, subr
 	}
 	before := live.DeepCopyObject().(api.Object)
 	before.GetObjectKind().SetGroupVersionKind(k.Stored().GVK())
+	before.SetManagedFields(owners)
 	out, err := fm.Apply(before, wanted, manager, force)
 	if err != nil {
 		return nil, applyError(err)
@@ -121,6 +123,11 @@ func (f *Fields) Apply(k *api.Kind, live api.Object, patch []byte, manager, subr
 	obj, ok := out.(api.Object)
 	if !ok {
 		return nil, fmt.Errorf("apply gave a %T instead of a %s", out, k.Kind)
+	}
+	if len(obj.GetManagedFields()) > max(len(owners), maxOwnersByApply) {
+		return nil, apierr.TooLarge(
+			"an apply cannot add a field manager to an object that has %d or more; use an existing manager or update the object instead",
+			maxOwnersByApply)
 	}
 	KeepTimes(live, obj)
 	return obj, nil
@@ -131,14 +138,17 @@ func (f *Fields) Apply(k *api.Kind, live api.Object, patch []byte, manager, subr
 // manager did not send. claims.RestoreManager leaves the given owners as they are, if they
 // are well-formed: every client can use that name.
 func (f *Fields) Update(k *api.Kind, live, obj api.Object, manager, subresource string) error {
+	if tooCostly(obj.GetManagedFields()) { // ignored, like malformed entries
+		obj.SetManagedFields(readableOwners(live))
+	}
 	given := obj.GetManagedFields()
 	mayReset := subresource == "" || live == nil
 	if mayReset && reset(given) {
 		obj.SetManagedFields(nil)
 		return nil
 	}
-	wasTooWide := live != nil && tooWide(live)
-	if wasTooWide || tooWide(obj) {
+	wasUntrackable := live != nil && (tooWide(live) || tooCostly(live.GetManagedFields()))
+	if wasUntrackable || tooWide(obj) {
 		obj.SetManagedFields(nil)
 		return nil
 	}
@@ -325,7 +335,7 @@ func notOwned(k *api.Kind, subresource string) map[fieldpath.APIVersion]fieldpat
 // them if it omits them. All other fields keep their owners.
 func (f *Fields) Restore(k *api.Kind, live, obj api.Object) error {
 	const writer = "restore"
-	owners := slices.Clone(live.GetManagedFields())
+	owners := readableOwners(live)
 	changed := obj.DeepCopyObject().(api.Object)
 	if err := f.Update(k, live, changed, writer, ""); err != nil {
 		return err

@@ -56,3 +56,32 @@ func wide(v reflect.Value) bool {
 	}
 	return false
 }
+
+// wideSet reports whether a field set, which need not be valid JSON, has a map with more than maxWidth entries besides ".".
+// The library takes quadratic time to parse unsorted keys.
+func wideSet(text []byte) bool {
+	if len(text) <= wideFrom {
+		return false
+	}
+	var outer []int // the commas of the enclosing maps
+	commas := 0
+	quoted := false
+	for i := 0; i < len(text) && commas <= maxWidth; i++ {
+		switch c := text[i]; {
+		case c == '"':
+			quoted = !quoted
+		case quoted && c == '\\':
+			i++
+		case quoted:
+		case c == ',':
+			commas++
+		case c == '{':
+			outer = append(outer, commas)
+			commas = 0
+		case c == '}' && len(outer) > 0:
+			commas = outer[len(outer)-1]
+			outer = outer[:len(outer)-1]
+		}
+	}
+	return commas > maxWidth
+}
