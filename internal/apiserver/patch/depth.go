@@ -13,7 +13,7 @@ const (
 	// maxDepth limits the nesting of embedded JSON, custom resources and schemas. Go's decoders refuse a whole list
 	// if one item takes it beyond 10,000 levels.
 	maxDepth = 200
-	// maxFieldSetDepth limits an object's own field sets. They add the path to a value, and those that the server
+	// maxFieldSetDepth limits field sets. They add the path to a value, and those that the server
 	// has computed must pass at the next write.
 	maxFieldSetDepth = maxDepth + 50
 	// maxPatchDepth limits the nesting of any patch.

@@ -138,9 +138,13 @@ func badTime(at time.Time) string {
 
 // badJSON checks a value that holds JSON text. The field manager is stricter than the encoder, except about trailing text.
 func badJSON(v reflect.Value) string {
+	limit := maxDepth
+	if v.Type() == reflect.TypeFor[metav1.FieldsV1]() {
+		limit = maxFieldSetDepth
+	}
 	text, err := json.Marshal(v.Interface())
-	if textDeeperThan(text, maxDepth) {
-		return depthProblem(maxDepth)
+	if textDeeperThan(text, limit) {
+		return depthProblem(limit)
 	}
 	if err == nil {
 		_, err = value.TypeReflectEntryOf(v.Type()).ToUnstructured(v)
