@@ -48,13 +48,16 @@ func wherryIn(bin string) product {
 	}
 }
 
-// scene is a series of measurements that begins with new hosts.
+// scene is a series of measurements that begins with new hosts in each round.
 type scene struct {
 	name    string
 	measure func(*pair, context.Context)
+	// keepsHosts means that the setup is too slow to repeat. measure is then called once, and takes all rounds.
+	keepsHosts bool
 }
 
-// compare measures Wherry beside a peer, or beside the build of -against, in each scene.
+// compare measures Wherry beside a peer, or beside the build of -against. Each round goes through all scenes, so the rounds of a
+// row are spread over the run, unless its scene keeps its hosts.
 func (b *bench) compare(ctx context.Context, peer product, images *registry, scenes ...scene) (c comparison, err error) {
 	if b.against != "" {
 		peer = wherryIn(b.against)
@@ -66,22 +69,28 @@ func (b *bench) compare(ctx context.Context, peer product, images *registry, sce
 	}
 	defer func() { err = errors.Join(err, unchanged()) }()
 	c.peerName = peer.name
-	for _, scene := range scenes {
-		if b.scene != "" && b.scene != scene.name {
-			continue
-		}
-		complete := c
-		err := b.withSystems(ctx, images, []product{wherryIn(b.bin), peer}, func(ctx context.Context, systems []*system) {
-			c.versions = peer.versions(systems[1], ctx)
-			scene.measure(&pair{counts: b.counts(), systems: systems, selected: b.steps}, ctx)
-			c.wherry = append(c.wherry, systems[0].figures...)
-			c.peer = append(c.peer, systems[1].figures...)
-		})
-		if err != nil {
-			if len(complete.wherry) > 0 { // these have taken many minutes
-				b.out.show(complete.results("A later scene has failed."))
+	var own, peers []*reading
+	for round := range b.counts().rounds {
+		for _, scene := range scenes {
+			if (b.scene != "" && b.scene != scene.name) || (scene.keepsHosts && round > 0) {
+				continue
 			}
-			return c, fmt.Errorf("scene %s: %w", scene.name, err)
+			err := b.withSystems(ctx, images, []product{wherryIn(b.bin), peer}, func(ctx context.Context, systems []*system) {
+				c.versions = peer.versions(systems[1], ctx)
+				p := &pair{counts: b.counts(), systems: systems, selected: b.steps}
+				p.begin(round)
+				scene.measure(p, ctx)
+				own = append(own, systems[0].readings...)
+				peers = append(peers, systems[1].readings...)
+			})
+			if err != nil {
+				if len(c.wherry) > 0 { // these have taken many minutes
+					b.out.show(c.results("A later scene has failed."))
+				}
+				return c, fmt.Errorf("round %d, scene %s: %w", round+1, scene.name, err)
+			}
+			c.wherry = summarize(own)
+			c.peer = summarize(peers)
 		}
 	}
 	if len(c.wherry) == 0 {

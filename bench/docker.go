@@ -68,7 +68,9 @@ func (b *bench) compareProjects(ctx context.Context, peer product, commands func
 		return comparison{}, err
 	}
 	return b.compare(ctx, peer, images,
-		scene{"commands", commands}, scene{"large", (*pair).measureLargeProject}, scene{"loads", (*pair).measureLoads})
+		scene{name: "commands", measure: commands},
+		scene{name: "large", measure: (*pair).measureLargeProject},
+		scene{name: "loads", measure: (*pair).measureLoads})
 }
 
 func dockerPath(dir string) string { return dir + "/usr/bin:" + dir + "/usr/sbin" }

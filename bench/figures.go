@@ -17,32 +17,75 @@ func asNumber(v float64) string     { return fmt.Sprintf("%.1f", v) }
 func asRate(v float64) string       { return perSecond(1 / v) }
 func asThroughput(v float64) string { return fmt.Sprintf("%.0f MiB/s", 1/v) }
 
-// figure has the measurements of one row on one system.
-type figure struct {
-	name   string
-	unit   unit
-	goal   float64   // for the peer's value ÷ Wherry's; 0 for none
-	values []float64 // one for each round
-
-	// Only the first figure of a step has the step's cost.
-	processor []float64 // seconds of the whole host, for each round
-	calls     int64     // system calls in one round; 0 if they were not counted
+// row describes a row of a comparison.
+type row struct {
+	name string
+	unit unit
+	goal float64 // for the peer's value ÷ Wherry's; 0 for none
 }
 
-func (f *figure) String() string { return f.unit(median(f.values)) }
+// reading is one measurement of a row on one system.
+type reading struct {
+	row
+	round     int
+	value     float64
+	processor time.Duration // of the whole host; 0 if it was not measured
+	calls     int64         // system calls; 0 if they were not counted
+	discarded bool          // only calls is valid
+}
 
-// record adds this round's value to a figure.
+// record adds a reading to the current round.
 func (s *system) record(name string, u unit, value, goal float64) {
-	i := slices.IndexFunc(s.figures, func(f *figure) bool { return f.name == name })
-	if i < 0 {
-		i = len(s.figures)
-		s.figures = append(s.figures, &figure{name: name, unit: u, goal: goal})
-	}
-	s.figures[i].values = append(s.figures[i].values, value)
+	s.readings = append(s.readings, &reading{row: row{name, u, goal}, round: s.round, value: value})
 }
 
 func (s *system) took(name string, d time.Duration, goal float64) {
 	s.record(name, inSeconds, d.Seconds(), goal)
+}
+
+// figure summarizes the readings of one row on one system. The turns of a round share their processes and the machine's speed of
+// that minute, so only the rounds are independent samples.
+type figure struct {
+	row
+	values    []float64 // the median of each round
+	processor []float64 // the median of each round, in seconds; 0 if it was not measured
+	calls     int64
+}
+
+func (f *figure) String() string { return f.unit(median(f.values)) }
+
+// summarize returns a figure for each row, in the order of their first readings.
+func summarize(readings []*reading) (figures []*figure) {
+	for _, ofRow := range groupBy(readings, func(r *reading) string { return r.name }) {
+		f := &figure{row: ofRow[0].row}
+		for _, ofRound := range groupBy(ofRow, func(r *reading) int { return r.round }) {
+			var values, processor []float64
+			for _, r := range ofRound {
+				f.calls += r.calls
+				if !r.discarded {
+					values = append(values, r.value)
+					processor = append(processor, r.processor.Seconds())
+				}
+			}
+			f.values = append(f.values, median(values))
+			f.processor = append(f.processor, median(processor))
+		}
+		figures = append(figures, f)
+	}
+	return figures
+}
+
+// groupBy returns the groups of readings that have the same key, in the order of their first readings.
+func groupBy[K comparable](readings []*reading, key func(*reading) K) (groups [][]*reading) {
+	for _, r := range readings {
+		i := slices.IndexFunc(groups, func(group []*reading) bool { return key(group[0]) == key(r) })
+		if i < 0 {
+			i = len(groups)
+			groups = append(groups, nil)
+		}
+		groups[i] = append(groups[i], r)
+	}
+	return groups
 }
 
 // comparison holds the same figures of both systems.
@@ -79,12 +122,12 @@ func (c comparison) results(about string) *table {
 func (c comparison) costs() *table {
 	t := &table{
 		title: "Work beside " + c.peerName,
-		about: "Processor time is that of the whole host, until it is idle again. System calls are counted in one further round, " +
+		about: "Processor time is that of the whole host, until it is idle again. System calls are counted in one further turn, " +
 			"with the idle work of that moment, so small counts can differ twofold between runs.",
 		head: []string{"", "processor time", c.peerName, "times better", "system calls", c.peerName},
 	}
 	for i, own := range c.wherry {
-		if peer := c.peer[i]; own.processor != nil {
+		if peer := c.peer[i]; own.processor[0] > 0 {
 			t.add(own.name, inSeconds(median(own.processor)), inSeconds(median(peer.processor)),
 				paired.Divide(peer.processor, own.processor).String(), countText(own.calls), countText(peer.calls))
 		}
@@ -114,8 +157,8 @@ func (c comparison) chart() []byte {
 	svg := fmt.Appendf(nil, `<svg xmlns="http://www.w3.org/2000/svg" width="800" height="%d" font-family="sans-serif" font-size="13" `+
 		`fill="#768390"><text x="%d" y="14" font-weight="bold">times better than %s, with 95 %% confidence intervals</text>`+"\n",
 		(len(rows)+1)*step+8, left, c.peerName)
-	for row, i := range rows {
-		y := (row+1)*step + 4
+	for line, i := range rows {
+		y := (line+1)*step + 4
 		r := c.ratio(i)
 		svg = fmt.Appendf(svg, `<text x="%d" y="%d" text-anchor="end">%s</text>`, left-8, y+12, c.wherry[i].name)
 		svg = fmt.Appendf(svg, `<rect x="%d" y="%d" width="%.0f" height="14" fill="#2f81f7"/>`, left, y, x(r.Middle)-left)

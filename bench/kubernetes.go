@@ -16,7 +16,7 @@ func (b *bench) kubernetes(ctx context.Context) error {
 	n := b.counts()
 	pulls := 0
 	if b.steps.MatchString("pull") { // each image takes seconds to make
-		pulls = n.warmUps(n.few) + n.few
+		pulls = 2 // the second is for the turn that counts system calls
 	}
 	images, err := b.newRegistry(ctx, n.layers, pulls)
 	if err != nil {
@@ -28,7 +28,9 @@ func (b *bench) kubernetes(ctx context.Context) error {
 		versions: func(s *system, ctx context.Context) string { return s.upstreamVersions(ctx, b.upstream) },
 		prelude:  fmt.Sprintf("PATH=%q:$PATH", b.upstream),
 	}
-	c, err := b.compare(ctx, upstream, images, scene{"lived-in", (*pair).measureLivedIn}, scene{"empty", (*pair).measureEmpty})
+	c, err := b.compare(ctx, upstream, images,
+		scene{name: "lived-in", measure: (*pair).measureLivedIn, keepsHosts: true},
+		scene{name: "empty", measure: (*pair).measureEmpty})
 	if err != nil {
 		return err
 	}

@@ -37,7 +37,7 @@ func (p *pair) measureLivedIn(ctx context.Context) {
 		s.installGatewayAPI(ctx)
 		s.moveIn(ctx, p.household)
 	}
-	p.systems[0].check(pause(ctx, 10*p.idle)) // until the caches of the installation have expired
+	p.systems[0].check(pause(ctx, 11*p.idle)) // until the caches of the installation have expired
 	written := gauge{
 		name:       "lived-in: written in an idle minute",
 		unit:       func(rate float64) string { return inBytes(rate * time.Minute.Seconds()) },
@@ -45,12 +45,14 @@ func (p *pair) measureLivedIn(ctx context.Context) {
 		read:       (*system).bytesWritten,
 		cumulative: true,
 	}
-	p.observe(ctx, p.idle, processorGauge("lived-in: idle processor time", 6), written, memoryGauge("lived-in: memory", 9))
-	p.inTurns(ctx, "get", p.many, (*system).coldGet)
+	p.inEachRound(func() {
+		p.observe(ctx, 0, p.idle, processorGauge("lived-in: idle processor time", 6), written, memoryGauge("lived-in: memory", 9))
+	})
+	p.inEachRound(func() { p.inTurns(ctx, "get", p.turns, (*system).coldGet) })
 	for _, s := range p.systems {
 		s.shutDown(ctx)
 	}
-	p.inTurns(ctx, "boot", p.few, func(s *system, ctx context.Context, _ int) {
+	boot := func(s *system, ctx context.Context, _ int) {
 		s.boot(ctx)
 		s.retry(ctx, func() error { _, err := s.try(ctx, 0, "GET", "/readyz", ""); return err })
 		s.watch(ctx, defaultPods)
@@ -58,7 +60,16 @@ func (p *pair) measureLivedIn(ctx context.Context) {
 		ready := s.await(ctx, readySinceBoot, podNames("app", p.apps)...)
 		s.took(fmt.Sprintf("lived-in: power on → %d pods Ready", p.apps), ready.Sub(s.booted), 5)
 		s.shutDown(ctx)
-	})
+	}
+	p.inEachRound(func() { p.inTurns(ctx, "boot", 1, boot) })
+}
+
+// inEachRound repeats a measurement on the same hosts.
+func (p *pair) inEachRound(measure func()) {
+	for round := range p.rounds {
+		p.begin(round)
+		measure()
+	}
 }
 
 // post creates an object.
@@ -168,7 +179,7 @@ func (s *system) diskCounter(ctx context.Context, column int) (count float64) {
 }
 
 // coldGet runs the system's own kubectl, which has to discover the API first.
-func (s *system) coldGet(ctx context.Context, round int) {
-	command := fmt.Sprintf("kubectl --kubeconfig %s --cache-dir /run/kubectl%d get pods", s.kubeconfig, round)
+func (s *system) coldGet(ctx context.Context, turn int) {
+	command := fmt.Sprintf("kubectl --kubeconfig %s --cache-dir /run/kubectl%d-%d get pods", s.kubeconfig, s.round, turn)
 	s.took("lived-in: cold wherry get, kubectl get", s.timed(ctx, command, "app0"), 2)
 }

@@ -91,7 +91,7 @@ func run(ctx context.Context) (err error) {
 	flag.StringVar(&parent, "dir", "/var/tmp", "directory for all data, on the disk to be measured")
 	flag.StringVar(&write, "write", "", "path of bench/results.md, to replace the results of these parts in the repository")
 	flag.DurationVar(&b.cell, "cell", 3*time.Second, "duration of each measurement of the ingress")
-	flag.IntVar(&b.rounds, "rounds", 8, "rounds of each comparison; short steps have five times as many, and an interval needs 6")
+	flag.IntVar(&b.rounds, "rounds", paired.MinRounds, "rounds of each comparison; an interval needs 6, and more rounds narrow it")
 	installed, _ := exec.LookPath("traefik") // Traefik is optional
 	flag.StringVar(&b.traefik, "traefik", installed, "absolute path of Traefik, a peer in the part ingress")
 	flag.StringVar(&b.upstream, "kubernetes", "", "directory with "+upstreamPrograms)

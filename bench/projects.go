@@ -32,7 +32,7 @@ func servingProject(services int, more func(i int) string) string {
 
 // deploy starts both systems with a project.
 func (p *pair) deploy(ctx context.Context, project string) {
-	for _, s := range p.systems {
+	for _, s := range p.inOrder(0) {
 		s.prelude += "\nexport COMPOSE_FILE=" + projectFile
 		s.boot(ctx)
 		s.check(s.bed.WriteFile(s.host, projectFile, []byte(project), 0o644))
@@ -58,13 +58,13 @@ func (p *pair) measureCommands(ctx context.Context) {
 	project := servingProject(5, func(i int) string { return fmt.Sprintf("volumes: ['v%d:/data']", i) })
 	p.deploy(ctx, project+"volumes: {v0: {}, v1: {}, v2: {}, v3: {}, v4: {}}\n")
 	p.run(ctx,
-		step{name: "unchanged", rounds: p.many, measure: command("up -d, unchanged", 1.5, composeUp, "")},
-		step{name: "ps", rounds: p.many, measure: command("ps", 1.5, "compose ps", "s4")},
-		step{name: "exec", rounds: p.many, measure: command("exec", 1.5, "compose exec -T s0 /serve echo pong", "pong")},
-		step{name: "logs", rounds: p.many, measure: command("logs", 1.5, "compose logs s0", "line 100")},
+		step{name: "unchanged", turns: 2 * p.turns, measure: command("up -d, unchanged", 1.5, composeUp, "")},
+		step{name: "ps", turns: 2 * p.turns, measure: command("ps", 1.5, "compose ps", "s4")},
+		step{name: "exec", turns: 2 * p.turns, measure: command("exec", 1.5, "compose exec -T s0 /serve echo pong", "pong")},
+		step{name: "logs", turns: 2 * p.turns, measure: command("logs", 1.5, "compose logs s0", "line 100")},
 		step{
 			name:    "down",
-			rounds:  2 * p.few,
+			turns:   2,
 			measure: command("down, five services", 2, "compose down", ""),
 			undo:    command("up -d, five services", 1, composeUp, ""),
 		},
@@ -74,8 +74,8 @@ func (p *pair) measureCommands(ctx context.Context) {
 // measureRestartAndRun continues measureCommands with the commands that Swarm lacks.
 func (p *pair) measureRestartAndRun(ctx context.Context) {
 	p.run(ctx,
-		step{name: "restart", rounds: 2 * p.few, measure: command("restart, five services", 2, "compose restart", "")},
-		step{name: "run", rounds: 2 * p.few, measure: command("run --rm", 3, "compose run --rm -T s0 echo pong", "pong")},
+		step{name: "restart", turns: 2, measure: command("restart, five services", 2, "compose restart", "")},
+		step{name: "run", turns: 2, measure: command("run --rm", 3, "compose run --rm -T s0 echo pong", "pong")},
 	)
 }
 
@@ -86,21 +86,17 @@ func (p *pair) measureLargeProject(ctx context.Context) {
 			8000+i, checkInterval)
 	}))
 	size := fmt.Sprintf(", %d services", p.services)
-	p.observe(ctx, checkInterval, processorGauge("idle processor time"+size, 5), memoryGauge("memory"+size, 2))
-	for _, s := range p.systems {
-		s.perform(ctx, script("compose down"), 0)
-	}
+	p.observe(ctx, p.rest, checkInterval, processorGauge("idle processor time"+size, 5), memoryGauge("memory"+size, 2))
 	p.run(ctx, step{
 		name:    "up",
-		rounds:  p.few,
+		turns:   1,
+		prepare: command("down"+size, 1, "compose down", ""),
 		measure: command("up -d"+size, 5, composeUp, ""),
-		undo:    command("down"+size, 1, "compose down", ""),
 	})
-	for _, s := range p.systems {
-		s.perform(ctx, script(composeUp), 0)
+	for _, s := range p.inOrder(0) {
 		s.shutDown(ctx)
 	}
-	p.inTurns(ctx, "boot", p.few, func(s *system, ctx context.Context, _ int) {
+	p.inTurns(ctx, "boot", 1, func(s *system, ctx context.Context, _ int) {
 		s.boot(ctx)
 		services := podNames("s", p.services)
 		s.took("boot → all run"+size, s.await(ctx, "Program", services...).Sub(s.booted), 1)
@@ -113,7 +109,7 @@ func (p *pair) measureLargeProject(ctx context.Context) {
 func (p *pair) measureLoads(ctx context.Context) {
 	const inDatabase = "compose exec -T db "
 	p.deploy(ctx, loadsProject)
-	for _, s := range p.systems {
+	for _, s := range p.inOrder(0) {
 		s.shell(ctx, "until "+inDatabase+"/postgres/pg_isready; do ((SECONDS < 300)); sleep 1; done")
 		s.shell(ctx, inDatabase+"/postgres/pgbench --initialize --scale 5; sync")
 	}
@@ -124,9 +120,9 @@ func (p *pair) measureLoads(ctx context.Context) {
 	}
 	withSync := func(verb string, goal float64) step {
 		const writes = 500 // as in load.c
-		return step{name: verb, rounds: p.many, measure: func(s *system, ctx context.Context, round int) {
+		return step{name: verb, turns: p.turns, measure: func(s *system, ctx context.Context, turn int) {
 			before := s.diskCounter(ctx, flushes)
-			load("volume: "+verb+"s with sync", asRate, goal, "/load "+verb+" /data/log")(s, ctx, round)
+			load("volume: "+verb+"s with sync", asRate, goal, "/load "+verb+" /data/log")(s, ctx, turn)
 			s.record("volume: disk flushes for each "+verb, asNumber, (s.diskCounter(ctx, flushes)-before)/writes, 0)
 		}}
 	}
@@ -134,11 +130,11 @@ func (p *pair) measureLoads(ctx context.Context) {
 	p.run(ctx,
 		withSync("append", 0.95),
 		withSync("overwrite", 0),
-		step{name: "write", rounds: p.many, measure: load("volume: sequential writes", asThroughput, 0.95, "/load write /data/file")},
-		step{name: "pgbench", rounds: p.many, measure: load("volume: pgbench, 4 clients", asRate, 0.95, pgbench)},
-		step{name: "stream", rounds: p.many, measure: load("a stream between two services", asThroughput, 1, "/load fetch web")},
+		step{name: "write", turns: p.turns, measure: load("volume: sequential writes", asThroughput, 0.95, "/load write /data/file")},
+		step{name: "pgbench", turns: p.turns, measure: load("volume: pgbench, 4 clients", asRate, 0.95, pgbench)},
+		step{name: "stream", turns: p.turns, measure: load("a stream between two services", asThroughput, 1, "/load fetch web")},
 	)
-	p.inTurns(ctx, "requests", 2*p.few, (*system).requests)
+	p.inTurns(ctx, "requests", 2, (*system).requests)
 }
 
 // requests loads the published port from the client's host.

@@ -20,7 +20,8 @@ const (
 
 // counts sizes the comparisons.
 type counts struct {
-	few, many           int // rounds of long steps, and of short steps
+	rounds              int
+	turns               int // of a short step in each round
 	burst, resident     int // pods
 	job, replicas, maps int
 	services            int           // of the large Compose project
@@ -32,12 +33,12 @@ type counts struct {
 func (b *bench) counts() counts {
 	if b.quick {
 		return counts{
-			few: 1, many: 1, burst: 2, resident: 2, job: 2, replicas: 1, maps: 100, services: 2, rest: time.Second, layers: "lib",
+			rounds: 1, turns: 1, burst: 2, resident: 2, job: 2, replicas: 1, maps: 100, services: 2, rest: time.Second, layers: "lib",
 			household: household{kinds: operators, apps: 2, secrets: 2, releases: 1, idle: 3 * time.Second},
 		}
 	}
 	return counts{
-		few: b.rounds, many: 5 * b.rounds, burst: 100, resident: 30, job: 50, replicas: 10, maps: 5000, services: 20,
+		rounds: b.rounds, turns: 5, burst: 100, resident: 30, job: 50, replicas: 10, maps: 5000, services: 20,
 		rest: 30 * time.Second, layers: bigLayers,
 		household: household{kinds: 140, apps: 60, secrets: 200, releases: 30, idle: b.idle},
 	}
@@ -45,31 +46,31 @@ func (b *bench) counts() counts {
 
 // measureEmpty takes the figures of a cluster without applications. Memory comes first, while little has happened.
 func (p *pair) measureEmpty(ctx context.Context) {
-	for _, s := range p.systems { // the first boot creates the cluster and pulls the image
+	for _, s := range p.inOrder(0) { // the first boot creates the cluster and pulls the image
 		s.boot(ctx)
 		s.firstPod(ctx, "first", "serve0")
 		s.shutDown(ctx)
 	}
-	p.inTurns(ctx, "boot", p.few, func(s *system, ctx context.Context, round int) {
+	p.inTurns(ctx, "boot", 1, func(s *system, ctx context.Context, _ int) {
 		s.boot(ctx)
-		s.took("boot → first pod's program runs", s.firstPod(ctx, fmt.Sprint("boot", round), "serve0").Sub(s.booted), 0)
+		s.took("boot → first pod's program runs", s.firstPod(ctx, "boot", "serve0").Sub(s.booted), 0)
 		s.shutDown(ctx)
 	})
-	for _, s := range p.systems {
+	for _, s := range p.inOrder(0) {
 		s.boot(ctx)
 		s.firstPod(ctx, "second", "serve1")
 		s.watch(ctx, defaultJobs)
 		s.watch(ctx, deployments)
 	}
-	p.observe(ctx, p.rest/3, processorGauge("idle processor time", 0), memoryGauge("idle memory", 8))
+	p.observe(ctx, p.rest, p.rest/3, processorGauge("idle processor time", 0), memoryGauge("idle memory", 8))
 	residents := podNames("resident", p.resident)
-	for _, s := range p.systems {
+	for _, s := range p.inOrder(0) {
 		s.create(ctx, "serve0", "", residents...)
 		s.await(ctx, "Running", residents...)
 	}
-	p.observe(ctx, time.Second, memoryGauge(fmt.Sprintf("memory with %d pods", p.resident), 7))
+	p.observe(ctx, p.rest, 0, memoryGauge(fmt.Sprintf("memory with %d pods", p.resident), 7))
 	p.run(ctx, p.execs(residents[0]))
-	for _, s := range p.systems {
+	for _, s := range p.inOrder(0) {
 		s.remove(ctx, residents...)
 	}
 	p.run(ctx, p.singlePods(), p.latePort(), p.bursts(), p.jobs(), p.rollouts(), p.pulls())
@@ -157,93 +158,94 @@ func (s *system) firstPod(ctx context.Context, name, tag string) time.Time {
 
 func (p *pair) singlePods() step {
 	return step{
-		name:   "pod",
-		rounds: p.many,
-		prepare: func(s *system, ctx context.Context, round int) {
-			s.check(pause(ctx, time.Duration(round*370%1000)*time.Millisecond)) // out of step with either system's timers
+		name:  "pod",
+		turns: p.turns,
+		prepare: func(s *system, ctx context.Context, turn int) {
+			offset := (p.round*p.turns + turn) * 370 % 1000
+			s.check(pause(ctx, time.Duration(offset)*time.Millisecond)) // out of step with either system's timers
 		},
-		measure: func(s *system, ctx context.Context, round int) {
-			name := fmt.Sprint("single", round)
+		measure: func(s *system, ctx context.Context, turn int) {
+			name := fmt.Sprint("single", turn)
 			began := s.create(ctx, "serve0", "", name)
 			s.took("create a pod → Running", s.await(ctx, "Running", name).Sub(began), 14)
 			s.took("create a pod → its program runs", s.await(ctx, "Program", name).Sub(began), 0)
 		},
-		undo: func(s *system, ctx context.Context, round int) {
-			s.took("delete a pod → gone", s.remove(ctx, fmt.Sprint("single", round)), 0)
+		undo: func(s *system, ctx context.Context, turn int) {
+			s.took("delete a pod → gone", s.remove(ctx, fmt.Sprint("single", turn)), 0)
 		},
 	}
 }
 
 func (p *pair) latePort() step {
 	return step{
-		name:   "ready",
-		rounds: p.few,
-		measure: func(s *system, ctx context.Context, round int) {
-			name := fmt.Sprint("late", round)
+		name:  "ready",
+		turns: 1,
+		measure: func(s *system, ctx context.Context, turn int) {
+			name := fmt.Sprint("late", turn)
 			s.create(ctx, "serve0", `"args": ["300"], "readinessProbe": {"httpGet": {"port": 80}},`, name)
 			s.took("start → Ready, port opens after 300 ms", s.await(ctx, "Ready", name).Sub(s.await(ctx, "Program", name)), 1)
 		},
-		undo: func(s *system, ctx context.Context, round int) { s.remove(ctx, fmt.Sprint("late", round)) },
+		undo: func(s *system, ctx context.Context, turn int) { s.remove(ctx, fmt.Sprint("late", turn)) },
 	}
 }
 
 func (p *pair) bursts() step {
-	pods := func(round int) []string { return podNames(fmt.Sprint("burst", round, "-"), p.burst) }
+	pods := func(turn int) []string { return podNames(fmt.Sprint("burst", turn, "-"), p.burst) }
 	return step{
-		name:   "burst",
-		rounds: p.few,
-		measure: func(s *system, ctx context.Context, round int) {
-			began := s.create(ctx, "serve0", "", pods(round)...)
-			s.took(fmt.Sprintf("%d pods at once → Running", p.burst), s.await(ctx, "Running", pods(round)...).Sub(began), 8)
+		name:  "burst",
+		turns: 1,
+		measure: func(s *system, ctx context.Context, turn int) {
+			began := s.create(ctx, "serve0", "", pods(turn)...)
+			s.took(fmt.Sprintf("%d pods at once → Running", p.burst), s.await(ctx, "Running", pods(turn)...).Sub(began), 8)
 		},
-		undo: func(s *system, ctx context.Context, round int) { s.remove(ctx, pods(round)...) },
+		undo: func(s *system, ctx context.Context, turn int) { s.remove(ctx, pods(turn)...) },
 	}
 }
 
 func (p *pair) jobs() step {
 	return step{
-		name:   "job",
-		rounds: p.few,
-		measure: func(s *system, ctx context.Context, round int) {
-			name := fmt.Sprint("job", round)
+		name:  "job",
+		turns: 1,
+		measure: func(s *system, ctx context.Context, turn int) {
+			name := fmt.Sprint("job", turn)
 			began := time.Now()
 			s.do(ctx, "POST", defaultJobs, fmt.Sprintf(`{"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": %q},
 				"spec": {"completions": %d, "parallelism": 10, "template": {"spec": %s}}}`,
 				name, p.job, s.podSpec("Never", "serve0", `"args": ["echo", "x"],`)))
 			s.took(fmt.Sprintf("Job of %d pods, 10 at a time", p.job), s.await(ctx, "Complete", name).Sub(began), 10)
 		},
-		undo: func(s *system, ctx context.Context, round int) {
-			s.removeOwner(ctx, fmt.Sprint(defaultJobs, "/job", round))
+		undo: func(s *system, ctx context.Context, turn int) {
+			s.removeOwner(ctx, fmt.Sprint(defaultJobs, "/job", turn))
 		},
 	}
 }
 
 func (p *pair) rollouts() step {
-	name := func(round int) string { return fmt.Sprint("web", round) }
+	name := func(turn int) string { return fmt.Sprint("web", turn) }
 	return step{
-		name:   "rollout",
-		rounds: p.few,
-		prepare: func(s *system, ctx context.Context, round int) {
+		name:  "rollout",
+		turns: 1,
+		prepare: func(s *system, ctx context.Context, turn int) {
 			s.do(ctx, "POST", deployments, fmt.Sprintf(`{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": %q},
 				"spec": {"replicas": %d, "selector": {"matchLabels": {"app": "web"}},
 				"template": {"metadata": {"labels": {"app": "web"}}, "spec": %s}}}`,
-				name(round), p.replicas, s.podSpec("Always", "serve0", "")))
-			s.await(ctx, "Rolled1", name(round))
+				name(turn), p.replicas, s.podSpec("Always", "serve0", "")))
+			s.await(ctx, "Rolled1", name(turn))
 		},
-		measure: func(s *system, ctx context.Context, round int) {
+		measure: func(s *system, ctx context.Context, turn int) {
 			began := time.Now()
 			patch := `{"spec": {"template": {"spec": ` + s.podSpec("Always", "serve1", "") + `}}}`
-			s.do(ctx, "PATCH", deployments+"/"+name(round), patch, "Content-Type", "application/merge-patch+json")
-			s.took(fmt.Sprintf("rollout of %d replicas", p.replicas), s.await(ctx, "Rolled2", name(round)).Sub(began), 0)
+			s.do(ctx, "PATCH", deployments+"/"+name(turn), patch, "Content-Type", "application/merge-patch+json")
+			s.took(fmt.Sprintf("rollout of %d replicas", p.replicas), s.await(ctx, "Rolled2", name(turn)).Sub(began), 0)
 		},
-		undo: func(s *system, ctx context.Context, round int) { s.removeOwner(ctx, deployments+"/"+name(round)) },
+		undo: func(s *system, ctx context.Context, turn int) { s.removeOwner(ctx, deployments+"/"+name(turn)) },
 	}
 }
 
 func (p *pair) execs(pod string) step {
 	return step{
-		name:   "exec",
-		rounds: p.many,
+		name:  "exec",
+		turns: p.turns,
 		measure: func(s *system, ctx context.Context, _ int) {
 			took, err := s.echo(ctx, pod)
 			s.check(err)
@@ -283,16 +285,16 @@ func (s *system) echo(ctx context.Context, pod string) (time.Duration, error) {
 
 func (p *pair) pulls() step {
 	return step{
-		name:   "pull",
-		rounds: p.few,
-		measure: func(s *system, ctx context.Context, round int) {
-			name := fmt.Sprint("big", round)
+		name:  "pull",
+		turns: 1,
+		measure: func(s *system, ctx context.Context, turn int) {
+			name := fmt.Sprint("big", turn)
 			began := s.create(ctx, name, "", name)
 			s.took("pull a big image → its program runs", s.await(ctx, "Program", name).Sub(began), 3)
 			s.await(ctx, "Running", name)
 		},
-		undo: func(s *system, ctx context.Context, round int) {
-			s.remove(ctx, fmt.Sprint("big", round))
+		undo: func(s *system, ctx context.Context, turn int) {
+			s.remove(ctx, fmt.Sprint("big", turn))
 			s.exec(ctx, "sync", "-f", "/var") // a system that has not synced must not slow the next measurement
 		},
 	}
@@ -312,14 +314,14 @@ func (p *pair) measureAPI(ctx context.Context) {
 	}
 	rate := func(verb string, goal float64, call func(s *system, ctx context.Context, client, i int)) step {
 		calls := p.maps / 10
-		return step{name: verb, rounds: p.many, measure: func(s *system, ctx context.Context, round int) {
+		return step{name: verb, turns: p.turns, measure: func(s *system, ctx context.Context, turn int) {
 			began := time.Now()
-			parallel(calls, mapClients, func(client, i int) { call(s, ctx, client, p.maps+round*calls+i) })
+			parallel(calls, mapClients, func(client, i int) { call(s, ctx, client, p.maps+turn*calls+i) })
 			s.record(fmt.Sprintf("%s ConfigMaps, %d clients", verb, mapClients), asRate, time.Since(began).Seconds()/float64(calls), goal)
 		}}
 	}
 	list := func(format, media string, goal float64) step {
-		return step{name: "list", rounds: p.many, measure: func(s *system, ctx context.Context, _ int) {
+		return step{name: "list", turns: p.turns, measure: func(s *system, ctx context.Context, _ int) {
 			began := time.Now()
 			s.do(ctx, "GET", maps, "", "Accept", media)
 			s.took(fmt.Sprintf("list %d ConfigMaps, %s", p.maps, format), time.Since(began), goal)
@@ -329,7 +331,7 @@ func (p *pair) measureAPI(ctx context.Context) {
 	if !slices.ContainsFunc(steps, func(st step) bool { return p.selected.MatchString(st.name) }) {
 		return
 	}
-	for _, s := range p.systems {
+	for _, s := range p.inOrder(0) {
 		parallel(p.maps, mapClients, func(client, i int) { create(s, ctx, client, i) })
 	}
 	p.run(ctx, steps...)

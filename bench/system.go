@@ -38,7 +38,8 @@ type system struct {
 	host, address string
 	images        string // the repository
 	fail          func(error)
-	figures       []*figure
+	round         int
+	readings      []*reading
 
 	// These belong to one boot.
 	background sync.WaitGroup
