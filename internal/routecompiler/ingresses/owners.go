@@ -98,13 +98,13 @@ func (in inputs) retained(record map[string]string) (hosts []string) {
 	}
 	for key, owner := range record {
 		name := hostOfKey(key)
-		kept := named[hostClaim{owner, name}]
+		claimed := named[hostClaim{owner, name}]
 		for written := range routing.Covering(name) {
 			if written != routing.AnyHost || isExact(name) { // a route without host names claims no wildcard
-				kept = kept || waiting[hostClaim{owner, written}]
+				claimed = claimed || waiting[hostClaim{owner, written}]
 			}
 		}
-		if kept {
+		if claimed {
 			hosts = append(hosts, name)
 		}
 	}
