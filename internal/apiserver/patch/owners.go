@@ -16,10 +16,10 @@ const (
 	maxOwnersByApply = 64
 )
 
-// tooCostly reports whether managed fields have too many entries, or too wide a set, for the library to read them.
+// tooCostly reports whether managed fields have too many entries, or too costly a set, for the library to read them.
 func tooCostly(owners []metav1.ManagedFieldsEntry) bool {
 	return len(owners) > maxOwners || slices.ContainsFunc(owners, func(e metav1.ManagedFieldsEntry) bool {
-		return wideSet(e.FieldsV1.GetRawBytes())
+		return costlySet(e.FieldsV1.GetRawBytes())
 	})
 }
 

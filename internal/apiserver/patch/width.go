@@ -1,6 +1,7 @@
 package patch
 
 import (
+	"encoding/json"
 	"reflect"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -57,19 +58,24 @@ func wide(v reflect.Value) bool {
 	return false
 }
 
-// wideSet reports whether a field set, which need not be valid JSON, has a map with more than maxWidth entries besides ".".
-// The library takes quadratic time to parse unsorted keys.
-func wideSet(text []byte) bool {
-	if len(text) <= wideFrom {
-		return false
+// costlySet reports whether a field set, which need not be valid JSON, has a map with more than maxWidth entries besides ".",
+// or a costly key. The library takes quadratic time to parse unsorted keys.
+func costlySet(text []byte) bool {
+	if len(text) > wideFrom && !json.Valid(text) {
+		return true // the library reads on after an error, and may then find keys in quoted text
 	}
 	var outer []int // the commas of the enclosing maps
 	commas := 0
 	quoted := false
+	lastQuote := 0
 	for i := 0; i < len(text) && commas <= maxWidth; i++ {
 		switch c := text[i]; {
 		case c == '"':
+			if quoted && costlyKey(text[lastQuote:i+1]) {
+				return true
+			}
 			quoted = !quoted
+			lastQuote = i
 		case quoted && c == '\\':
 			i++
 		case quoted:

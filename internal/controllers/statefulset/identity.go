@@ -88,6 +88,7 @@ func newClaim(set *appsv1.StatefulSet, t *corev1.PersistentVolumeClaim, p *corev
 	c := t.DeepCopy()
 	c.Namespace = set.Namespace
 	c.Name = claimName(t, p.Name)
+	c.ManagedFields = nil // nothing validates them in a template, and each write of the claim would parse them
 	if c.Labels == nil {
 		c.Labels = map[string]string{}
 	}
