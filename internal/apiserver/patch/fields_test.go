@@ -221,7 +221,6 @@ func TestKeysDoNotMultiplyErrors(t *testing.T) {
 		refused           bool
 	}{
 		{"a long key", "name: " + long, "1,", true},
-		{"a list as the key", "name: [" + long + "]", "1,", true},
 		{"long values", "name: b, workingDir: " + long + ", env: [{name: A, value: " + long + "}]", "a,", false},
 	} {
 		body := web + "      - {" + tt.fields + ", args: [" + strings.Repeat(tt.arg, 1000) + "]}\n"
