@@ -14,7 +14,8 @@ import (
 )
 
 // maxEffort limits the work for the routes of one namespace, in pairs of a listener and a host name that are compared. A
-// reference to a parent or a backend counts as referenceEffort pairs. The namespace's size limit admits fewer routes.
+// reference to a parent or a backend counts as referenceEffort pairs, and each label of an attached host as one pair. With
+// host names of usual length, the namespace's size limit admits fewer routes.
 const (
 	maxEffort       = 1 << 18
 	referenceEffort = 8
@@ -136,13 +137,29 @@ func (m *Model) addParent(r *Route, ref gatewayv1.ParentReference, effort map[st
 		listeners = 1
 	}
 	effort[namespace] += listeners * len(r.Spec.Hostnames)
+	if effort[namespace] <= maxEffort {
+		p.refusal = m.attach(r, p, owner)
+		effort[namespace] += attachedLabels(p.Listeners, r.Spec.Hostnames)
+	}
 	if effort[namespace] > maxEffort {
 		r.Excess = true
+		p.Listeners = nil
 		p.refusal = excess
-	} else {
-		p.refusal = m.attach(r, p, owner)
 	}
 	m.problems.report(r.Object, p.refusal, true)
+}
+
+// attachedLabels counts the labels of a route's hosts on its listeners. Finding the wildcards that cover a host takes a lookup
+// for each label.
+func attachedLabels(listeners []*Listener, hostnames []string) (labels int) {
+	for _, l := range listeners {
+		for _, written := range hostnames {
+			if host, ok := Intersect(l.Hostname, written); ok {
+				labels += strings.Count(host, ".") + 1
+			}
+		}
+	}
+	return labels
 }
 
 // attach finds the listeners that accept a route. It returns a fault if there are none.

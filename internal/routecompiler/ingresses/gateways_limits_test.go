@@ -208,3 +208,63 @@ func TestNamesOfACertificateAreReadOnce(t *testing.T) {
 		}
 	}
 }
+
+// nestedSet returns a ListenerSet of the namespace a with 32 wildcards, each of which has one label more than the one before.
+func nestedSet(name string, labels int) string {
+	var listeners []string
+	for i := range 32 {
+		listeners = append(listeners, fmt.Sprintf(`{name: l%d, port: 80, protocol: HTTP, hostname: "*.%stest"}`,
+			i, strings.Repeat("a.", labels+i)))
+	}
+	return "ListenerSet a/" + name + ": parentRef: {name: edge, namespace: net}, listeners: [" + strings.Join(listeners, ", ") + "]"
+}
+
+func routeOnSet(name, hostnames string) string {
+	return fmt.Sprintf("HTTPRoute a/%s: parentRefs: [{kind: ListenerSet, name: set}], hostnames: [%s], rules: [{%s}]",
+		name, hostnames, toWeb)
+}
+
+func TestGuestListenersAreCheckedOncePerHost(t *testing.T) {
+	c := newGatewayCluster(t)
+	namespace := &corev1.Namespace{ObjectMeta: c.meta("/a")}
+	namespace.Labels = states{"team": "a"}
+	c.put("namespaces", namespace)
+	c.apply(edge(`{name: l, port: 80, protocol: HTTP, hostname: "*.test",
+		allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: {team: a}}}}}`, allSets),
+		nestedSet("set", 1), routeOnSet("app", strings.Repeat("a.", 120)+"test"))
+	allocations := func() float64 {
+		c.settle()
+		return testing.AllocsPerRun(1, func() { c.compiler.Compile(c) })
+	}
+	before := allocations()
+	c.apply(nestedSet("unused", 33))
+	if more := allocations() - before; more > 32*1000 {
+		t.Errorf("32 listeners without routes cause %v allocations, want at most 1,000 each", more)
+	}
+}
+
+func TestLabelsOfHostsCountAgainstTheLimit(t *testing.T) {
+	for _, tt := range []struct {
+		name, set, hostnames string
+		wantStopped          bool
+	}{
+		{"in the route", nestedSet("set", 1), strings.Repeat("a.", 120) + "test", true},
+		{"in the listeners", nestedSet("set", 88), "", true},
+		{"few labels", nestedSet("set", 1), "www.a.a.test", false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			c := newGatewayCluster(t)
+			c.apply(edge("{name: l, port: 80, protocol: HTTP, "+fromAll+"}", allSets), tt.set)
+			c.settle()
+			for i := range 90 {
+				c.apply(routeOnSet(fmt.Sprint("r", i), tt.hostnames))
+			}
+			c.apply("HTTPRoute b/app: " + onEdge + ", hostnames: [b], rules: [{" + toWeb + "}]")
+			r := c.compiler.Compile(c)
+			stopped := slices.ContainsFunc(r.Problems, func(p Problem) bool { return strings.Contains(p.Message, "too many parents") })
+			if got := servers(r.Config, "b"); stopped != tt.wantStopped || got != "80:b" {
+				t.Errorf("the limit applies: %v, want %v; the host b goes to %q, want 80:b", stopped, tt.wantStopped, got)
+			}
+		})
+	}
+}

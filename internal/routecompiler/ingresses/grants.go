@@ -102,11 +102,24 @@ func guestsOf(model *gateways.Model) guestListeners {
 	return guests
 }
 
-func (g guestListeners) covering(name string) (list []*gateways.Listener) {
-	for hostname := range routing.Covering(name) {
-		list = append(list, g[hostname]...)
+type gatewayHost struct {
+	gateway *gateways.Resolved
+	name    string
+}
+
+// refusedGuests has the most specific of the tenants' listeners that cover a host and do not get it.
+type refusedGuests map[gatewayHost]*gateways.Listener
+
+func (r refusedGuests) add(l *gateways.Listener, filter routing.NameFilter) {
+	for name, allowed := range filter {
+		if allowed || !routing.HostnameMatches(l.Hostname, name) {
+			continue
+		}
+		key := gatewayHost{l.Gateway, name}
+		if r[key] == nil || gateways.CompareHostnames(l.Hostname, r[key].Hostname) < 0 {
+			r[key] = l
+		}
 	}
-	return list
 }
 
 // filterGuests returns the names that each tenant's listener takes. Without a filter, it would take a host from the host's owner
@@ -125,12 +138,14 @@ func (b *gatewayBuilder) filterGuests() map[*gateways.Listener]routing.NameFilte
 		}
 	}
 	filters := map[*gateways.Listener]routing.NameFilter{}
+	refused := refusedGuests{}
 	for _, hostname := range slices.Sorted(maps.Keys(guests)) { // the order decides who exceeds a limit
 		for _, l := range guests[hostname] {
 			filters[l] = b.filterGuest(l, slices.AppendSeq(slices.Clip(covered[hostname]), maps.Keys(l.Unreserved)))
+			refused.add(l, filters[l])
 		}
 	}
-	b.warnOwners(guests)
+	b.warnOwners(refused)
 	return filters
 }
 
@@ -160,19 +175,17 @@ func (b *gatewayBuilder) filterGuest(l *gateways.Listener, names []string) routi
 }
 
 // warnOwners gives a problem to the routes whose host a tenant's listener on the same Gateway asks for.
-func (b *gatewayBuilder) warnOwners(guests guestListeners) {
+func (b *gatewayBuilder) warnOwners(refused refusedGuests) {
 	for _, r := range b.routes {
 		for _, p := range r.places {
-			if b.owners.grant(p.host, r.Namespace, p.listener) != mayResolve {
+			l := refused[gatewayHost{p.listener.Gateway, p.host}]
+			if l == nil {
 				continue
 			}
-			for _, l := range guests.covering(p.host) {
-				competes := l.Hostname == p.host || len(l.Hostname) > len(p.listener.Hostname)
-				if competes && l.Gateway == p.listener.Gateway && !b.owners.grantsListener(l, p.host) {
-					b.problems.add(r.ingress, ReasonHostShared, "the ListenerSet %s/%s asks for the host %s too, and does not get it; "+
-						"have it changed, or the Gateway's allowedListeners narrowed", l.Object.Namespace, l.Object.Name, p.host)
-					break
-				}
+			competes := l.Hostname == p.host || len(l.Hostname) > len(p.listener.Hostname)
+			if competes && b.owners.grant(p.host, r.Namespace, p.listener) == mayResolve {
+				b.problems.add(r.ingress, ReasonHostShared, "the ListenerSet %s/%s asks for the host %s too, and does not get it; "+
+					"have it changed, or the Gateway's allowedListeners narrowed", l.Object.Namespace, l.Object.Name, p.host)
 			}
 		}
 	}
