@@ -22,6 +22,14 @@ type response struct {
 	err     error // for the access log
 }
 
+// WriteHeader drops a 101, which ReverseProxy passes on from an HTTP/2 endpoint as informational. A proxy in front would begin
+// to tunnel, and its client could send us requests as that proxy. A real upgrade hijacks the connection instead.
+func (w *response) WriteHeader(status int) {
+	if status != http.StatusSwitchingProtocols {
+		w.ResponseWriter.WriteHeader(status)
+	}
+}
+
 // Write implements http.ResponseWriter.
 func (w *response) Write(p []byte) (int, error) {
 	n, err := w.ResponseWriter.Write(p)

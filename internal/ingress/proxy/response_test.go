@@ -1,0 +1,65 @@
+package proxy
+
+import (
+	"io"
+	"net"
+	"sync/atomic"
+	"testing"
+
+	"github.com/wherry-project/wherry/internal/routing"
+)
+
+// singleUseHTTP2 starts an endpoint that answers the first request of a connection with the statuses, and allows no further streams.
+func (b *bed) singleUseHTTP2(open *atomic.Int32, statuses ...string) string {
+	const (
+		headersType = 1
+		endStream   = 1
+		noStreams   = "\x00\x00\x06\x04\x00\x00\x00\x00\x00" + "\x00\x03\x00\x00\x00\x00" // SETTINGS_MAX_CONCURRENT_STREAMS
+		statusFrame = "\x00\x00\x05\x01\x04\x00\x00\x00\x01" + "\x08\x03"                 // three digits follow
+	)
+	reply := []byte(noStreams)
+	for i, status := range statuses {
+		frame := []byte(statusFrame + status)
+		if i == len(statuses)-1 {
+			frame[4] |= endStream
+		}
+		reply = append(reply, frame...)
+	}
+	serve := func(conn net.Conn) {
+		open.Add(1)
+		defer open.Add(-1)
+		defer conn.Close()
+		io.CopyN(io.Discard, conn, 24) // the preface
+		for header := make([]byte, 9); ; {
+			if _, err := io.ReadFull(conn, header); err != nil {
+				return
+			}
+			io.CopyN(io.Discard, conn, int64(header[1])<<8|int64(header[2]))
+			if header[3] == headersType {
+				conn.Write(reply)
+			}
+		}
+	}
+	l := b.net.listen(b.t)
+	b.t.Cleanup(func() { l.Close() })
+	go func() {
+		for {
+			conn, err := l.Accept()
+			if err != nil {
+				return
+			}
+			go serve(conn)
+		}
+	}()
+	return l.Addr().String()
+}
+
+func TestOnlyAnUpgradeSends101(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		address := b.singleUseHTTP2(new(atomic.Int32), "103", "101", "200")
+		b.apply(&routing.Route{Protocol: routing.GRPC, Target: b.backend("web", address)})
+		w := b.open(b.plain)
+		equal(t, "first status", w.ask(getRoot).result(), "103")
+		equal(t, "second status", w.ask("").result(), "200")
+	})
+}
