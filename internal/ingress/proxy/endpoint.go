@@ -160,6 +160,9 @@ func (p *Proxy) transport(e *endpoint, m connectMethod) (*http.Transport, error)
 func (p *Proxy) transportTo(e *endpoint, m connectMethod, config *tls.Config) *http.Transport {
 	return p.newTransport(m.protocol, func(ctx context.Context, _, _ string) (net.Conn, error) {
 		conn, err := p.connectTo(ctx, e, m, config)
+		if lease, ok := ctx.Value(connLeaseKey{}).(*connLease); ok && err == nil {
+			lease.dialed.hold(conn)
+		}
 		if err != nil || isHTTP2(m.protocol) {
 			return conn, err
 		}
@@ -215,6 +218,9 @@ func (p *Proxy) connect(ctx context.Context, to destination, protocol routing.Pr
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(timeout, p.wait.connect))
 	defer cancel()
 	conn, err := p.dial(ctx, to.address, to.external)
+	if lease, ok := ctx.Value(connLeaseKey{}).(*connLease); ok && err == nil {
+		conn = &pooledConn{Conn: conn, slots: p.idleSlots, namespace: lease.namespace}
+	}
 	if err != nil || !isTLS(protocol) {
 		return conn, err
 	}

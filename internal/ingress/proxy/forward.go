@@ -131,6 +131,7 @@ func (f *forwarder) RoundTrip(out *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 	}
+	out = withConnLease(out, f.sel.protocol(), f.sel.route.Source.Namespace)
 	tried := make([]*endpoint, 0, maxAttempts)
 	var unreachable error // ends the attempts unless another endpoint remains
 	for {

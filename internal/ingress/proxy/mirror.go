@@ -92,8 +92,9 @@ func (f *forwarder) mirrorTo(chosen []routing.Mirror, out *http.Request) func(bo
 				p.mirrors.dropped.Add(1)
 				continue
 			}
-			p.mirrors.start(f.sel.route.Source.Namespace, r, func(r *http.Request) error {
-				res, err := p.send(r, b, method)
+			namespace := f.sel.route.Source.Namespace
+			p.mirrors.start(namespace, r, func(r *http.Request) error {
+				res, err := p.send(withConnLease(r, method.protocol, namespace), b, method)
 				if err == nil {
 					discard(res)
 				}

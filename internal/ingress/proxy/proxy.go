@@ -50,6 +50,7 @@ type Proxy struct {
 	sockets   sockets
 	mirrors   mirrors
 	recorded  *quota.Quota // bytes of request bodies
+	idleSlots *quota.Quota // see pooledConn
 
 	certificates Certificates
 	// Serve sets these before it accepts a connection.
@@ -81,7 +82,7 @@ func New(cfg Config) *Proxy {
 	p := &Proxy{
 		log: cfg.Log, errorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug), key: cfg.Key,
 		accessLog: accessLog{out: cfg.AccessLog}, passwords: htpasswd.NewChecker(), dial: dial, intN: rand.IntN,
-		certificates: cfg.Certificates, recorded: quota.New(maxAllRecorded),
+		certificates: cfg.Certificates, recorded: quota.New(maxAllRecorded), idleSlots: quota.New(maxIdleHTTP2),
 		mirrors: mirrors{slots: quota.New(maxMirrored), cancels: map[*http.Request]context.CancelFunc{}},
 		wait:    waits{connect: connectTimeout, handshake: handshakeTimeout, auth: authTimeout},
 	}

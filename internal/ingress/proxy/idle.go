@@ -1,0 +1,122 @@
+package proxy
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"sync"
+
+	"github.com/wherry-project/wherry/internal/ingress/proxy/quota"
+	"github.com/wherry-project/wherry/internal/routing"
+)
+
+// maxIdleHTTP2 limits the HTTP/2 connections to endpoints that may stay open without a request. net/http has no such limit, and
+// opens a connection for each request if the endpoint allows no further streams.
+const maxIdleHTTP2 = 256
+
+// pooledConn is the socket of an HTTP/2 connection. When it first becomes idle, it takes a slot for the rest of its life, or closes.
+type pooledConn struct {
+	net.Conn
+	slots     *quota.Quota
+	namespace string
+
+	mu      sync.Mutex
+	holders int
+	hasSlot bool
+	closed  bool
+}
+
+func (c *pooledConn) acquire() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.holders++
+}
+
+// release does nothing if c is nil.
+func (c *pooledConn) release() {
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.holders--
+	if c.holders > 0 || c.hasSlot || c.closed {
+		return
+	}
+	c.hasSlot = c.slots.Acquire(c.namespace, 1)
+	if !c.hasSlot {
+		c.closed = true
+		_ = c.Conn.Close() // the transport's Read fails, so it drops the connection
+	}
+}
+
+// Close implements io.Closer.
+func (c *pooledConn) Close() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.hasSlot {
+		c.slots.Release(c.namespace, 1)
+	}
+	c.hasSlot = false
+	c.closed = true
+	return c.Conn.Close()
+}
+
+// connHolder keeps one connection from counting as idle. It holds only the latest, because an endpoint can make the transport
+// try any number of connections for one request.
+type connHolder struct {
+	mu    sync.Mutex
+	conn  *pooledConn
+	ended bool
+}
+
+func (h *connHolder) hold(conn net.Conn) {
+	if secure, ok := conn.(interface{ NetConn() net.Conn }); ok {
+		conn = secure.NetConn()
+	}
+	c, ok := conn.(*pooledConn)
+	if !ok {
+		return
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	c.acquire()
+	if h.ended { // a dial can outlive its request
+		c.release()
+		return
+	}
+	h.conn.release()
+	h.conn = c
+}
+
+func (h *connHolder) end() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.conn.release()
+	h.conn = nil
+	h.ended = true
+}
+
+// connLease has the connections of a request. They differ if another connection becomes available during the dial.
+type connLease struct {
+	namespace    string
+	dialed, used connHolder
+}
+
+// connLeaseKey is the key of a *connLease in the context of a dial.
+type connLeaseKey struct{}
+
+// withConnLease returns a request that holds its HTTP/2 connection until its context ends. Every request to an HTTP/2 endpoint needs it.
+func withConnLease(r *http.Request, protocol routing.Protocol, namespace string) *http.Request {
+	if !isHTTP2(protocol) {
+		return r
+	}
+	lease := &connLease{namespace: namespace}
+	context.AfterFunc(r.Context(), func() {
+		lease.dialed.end()
+		lease.used.end()
+	})
+	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { lease.used.hold(info.Conn) }}
+	return r.WithContext(httptrace.WithClientTrace(context.WithValue(r.Context(), connLeaseKey{}, lease), trace))
+}
