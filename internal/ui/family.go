@@ -3,7 +3,6 @@ package ui
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/base/safejson"
 )
 
 // family is a workload with the objects that it controls, directly or through others.
@@ -92,7 +93,7 @@ func (f *family) addControllerRevisions(revisions []appsv1.ControllerRevision) {
 		}
 		f.uids[r.UID] = true
 		var patch appsv1.DaemonSet // a StatefulSet has its template at the same place
-		if err := json.Unmarshal(r.Data.Raw, &patch); err == nil {
+		if err := safejson.Unmarshal(r.Data.Raw, &patch); err == nil {
 			f.addRevision(r.Revision, r.ObjectMeta, patch.Spec.Template.Spec)
 		}
 	}

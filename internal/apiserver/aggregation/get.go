@@ -16,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/safejson"
 )
 
 // maxAnswer limits the size in bytes of responses that are decoded here rather than proxied.
@@ -51,7 +52,7 @@ func (a *APIs) call(
 		}
 		return true, fmt.Errorf("the server for %s answered with status %d", gv, code)
 	}
-	if err := json.Unmarshal(body, into); err != nil {
+	if err := safejson.Unmarshal(body, into); err != nil {
 		return true, fmt.Errorf("decode the answer of the server for %s: %w", gv, err)
 	}
 	return true, nil

@@ -2,7 +2,6 @@ package imageupdates
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/autoupdate"
 	"github.com/wherry-project/wherry/internal/api/projects"
+	"github.com/wherry-project/wherry/internal/base/safejson"
 	"github.com/wherry-project/wherry/internal/cluster/manifests"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/store"
@@ -101,7 +101,7 @@ func (w *workload) history() []string {
 				add(&revision.Spec.Template)
 			case *appsv1.ControllerRevision:
 				var set appsv1.StatefulSet
-				if json.Unmarshal(revision.Data.Raw, &set) == nil {
+				if safejson.Unmarshal(revision.Data.Raw, &set) == nil {
 					add(&set.Spec.Template)
 				}
 			}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/base/quantities"
+	"github.com/wherry-project/wherry/internal/base/safejson"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
@@ -67,12 +67,7 @@ func (s *Service) ImportVolume(stream wherryv1.Volumes_ImportVolumeServer) error
 func wantedClaim(r *wherryv1.ImportVolumeRequest) (*corev1.PersistentVolumeClaim, error) {
 	want := &corev1.PersistentVolumeClaim{}
 	if text := r.GetClaimJson(); text != "" {
-		err := quantities.CheckJSON([]byte(text), func(spoiled []byte) error {
-			return json.Unmarshal(spoiled, &corev1.PersistentVolumeClaim{})
-		})
-		if err == nil {
-			err = json.Unmarshal([]byte(text), want)
-		}
+		err := safejson.Unmarshal([]byte(text), want)
 		switch {
 		case r.GetCapacity() != "":
 			return nil, apierr.BadField("claim_json", "must not be set together with capacity")

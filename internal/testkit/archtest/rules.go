@@ -106,7 +106,7 @@ func Wherry() Rules {
 			base/derivedmac base/drbdversion base/filetree base/seconds base/wallclock base/wake base/writable routing
 			routecompiler/gateways/protections api/jobs api/projects routecompiler/memo volumestate/replicas routecompiler/patterns
 			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names base/labelselector`,
-			`base/fstab cli/startup cli/compose/project`,
+			`base/fstab base/safejson cli/startup cli/compose/project`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/dialerr base/faults base/level base/outbound base/seal base/telemetry
 			base/version pki cli/startup/composeinit

@@ -8,6 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/base/safejson"
 )
 
 const (
@@ -99,8 +101,12 @@ func withOfPod(v *corev1.PersistentVolume, ofPod bool) *corev1.PersistentVolume 
 
 // TemplateOf returns the template of the claim that a volume had, or nil.
 func TemplateOf(v *corev1.PersistentVolume) *corev1.PersistentVolumeClaim {
+	text := v.Annotations[TemplateAnnotation]
+	if len(text) > maxTemplate {
+		return nil
+	}
 	var c corev1.PersistentVolumeClaim
-	if err := json.Unmarshal([]byte(v.Annotations[TemplateAnnotation]), &c); err != nil {
+	if err := safejson.Unmarshal([]byte(text), &c); err != nil {
 		return nil
 	}
 	return Template(&c) // a node may have written the text

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/base/safejson"
 )
 
 // TransferAnnotation holds the last request for a volume's data (move, clone, import, restore, revert, undelete
@@ -77,7 +78,7 @@ func parseTransfer(v *corev1.PersistentVolume) (Transfer, error) {
 	if !has {
 		return t, nil
 	}
-	err := json.Unmarshal([]byte(text), &t)
+	err := safejson.Unmarshal([]byte(text), &t)
 	return t, err
 }
 

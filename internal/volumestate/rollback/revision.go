@@ -1,7 +1,6 @@
 package rollback
 
 import (
-	"encoding/json"
 	"fmt"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -9,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/safejson"
 )
 
 // RevisionTemplate returns the pod template that a ControllerRevision holds.
@@ -16,7 +16,7 @@ func RevisionTemplate(r *appsv1.ControllerRevision) (*corev1.PodTemplateSpec, er
 	var patch struct {
 		Spec struct{ Template corev1.PodTemplateSpec }
 	}
-	if err := json.Unmarshal(r.Data.Raw, &patch); err != nil {
+	if err := safejson.Unmarshal(r.Data.Raw, &patch); err != nil {
 		return nil, fmt.Errorf("read revision %s: %w", r.Name, err)
 	}
 	return &patch.Spec.Template, nil

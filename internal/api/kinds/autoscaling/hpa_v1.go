@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/safejson"
 )
 
 // Version v1 stores the fields that it lacks in these annotations.
@@ -69,7 +70,7 @@ func fromAnnotations(meta *metav1.ObjectMeta) annotated {
 	meta.Annotations = maps.Clone(meta.Annotations)
 	for name, to := range h.parts() {
 		text, ok := meta.Annotations[name]
-		if ok && json.Unmarshal([]byte(text), to) == nil {
+		if ok && safejson.Unmarshal([]byte(text), to) == nil {
 			delete(meta.Annotations, name)
 		}
 	}
