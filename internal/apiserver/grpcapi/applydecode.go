@@ -18,8 +18,11 @@ import (
 	"github.com/wherry-project/wherry/internal/base/quantities"
 )
 
-// maxProbes limits the search for the value that does not decode.
-const maxProbes = 20_000
+// Limits of the search for the value that does not decode. Bytes count too, because each probe repeats the keys above its value.
+const (
+	maxProbes     = 20_000
+	maxProbeBytes = 8 << 20
+)
 
 // decodeStrictly refuses unknown fields and wrong values, for which server-side apply would report an internal error.
 func decodeStrictly(k *api.Kind, text []byte) (api.Object, error) {
@@ -55,15 +58,14 @@ func badValue(k *api.Kind, text []byte, err error) error {
 type valueSearch struct {
 	kind   *api.Kind
 	probes int
+	bytes  int
 }
 
 // probe decodes a document.
 func (s *valueSearch) probe(document any) error {
 	s.probes++
-	if s.probes > maxProbes {
-		return nil
-	}
 	text, err := json.Marshal(document)
+	s.bytes += len(text)
 	if err == nil {
 		_, err = api.UnmarshalStrict(text, s.kind.New())
 	}
@@ -96,6 +98,9 @@ func (s *valueSearch) descend(value any, embed func(any) any, err error) (string
 		return "", err
 	}
 	for _, p := range parts {
+		if s.probes >= maxProbes || s.bytes >= maxProbeBytes {
+			break
+		}
 		if partErr := s.probe(p.embed(p.value)); partErr != nil {
 			rest, found := s.descend(p.value, p.embed, partErr)
 			return p.path + rest, found
