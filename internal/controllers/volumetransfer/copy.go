@@ -119,33 +119,38 @@ func sameNamespace(a, b *volume) bool {
 	return a.Spec.ClaimRef != nil && b.Spec.ClaimRef != nil && a.Spec.ClaimRef.Namespace == b.Spec.ClaimRef.Namespace
 }
 
-// opener opens the data that a copy reads.
-type opener func(context.Context) (io.ReadCloser, error)
+// origin is where a copy reads its data.
+type origin struct {
+	node string
+	open func(context.Context) (io.ReadCloser, error)
+}
 
-// reader returns the opener of a volume, whose pods may be paused for up to pause.
-func (c *controller) reader(source *volume, pause time.Duration) opener {
-	return func(ctx context.Context) (io.ReadCloser, error) {
-		data, _, err := c.node(claims.Home(source)).Read(ctx, source.Name, pause)
+// reader returns the origin for a copy of a volume, whose pods may be paused for up to pause.
+func (c *controller) reader(source *volume, pause time.Duration) origin {
+	node := claims.Home(source)
+	open := func(ctx context.Context) (io.ReadCloser, error) {
+		data, _, err := c.node(node).Read(ctx, source.Name, pause)
 		return data, err
 	}
+	return origin{node, open}
 }
 
 // copy writes data to the node of v. It returns errWaiting if too many copies are running, or if the transfer
 // changes meanwhile.
-func (c *controller) copy(ctx context.Context, v *volume, open opener) error {
-	select {
-	case c.copies <- struct{}{}:
-		defer func() { <-c.copies }()
-	default:
+func (c *controller) copy(ctx context.Context, v *volume, from origin) error {
+	nodes := nodePair{from.node, claims.LocalNode(v)}
+	acquired := c.copies.acquire(nodes)
+	if !acquired {
 		return errWaiting
 	}
+	defer c.copies.release(nodes)
 	return c.whileWanted(ctx, v, func(ctx context.Context) error {
-		data, err := open(ctx)
+		data, err := from.open(ctx)
 		if err != nil {
 			return err
 		}
 		defer data.Close()
-		return c.node(claims.LocalNode(v)).Write(ctx, v, v.Spec.Capacity.Storage().Value(), data)
+		return c.node(nodes.to).Write(ctx, v, v.Spec.Capacity.Storage().Value(), data)
 	})
 }
 

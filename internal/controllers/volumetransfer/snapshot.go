@@ -33,7 +33,8 @@ func (c *controller) cloneSnapshot(ctx context.Context, s *store.Snapshot, o obs
 	if err := data.Fits(o.volume); err != nil {
 		return finalError{fmt.Errorf("restore the snapshot in dataSource: %w", err)}
 	}
-	err = c.copy(ctx, o.volume, func(ctx context.Context) (io.ReadCloser, error) { return c.node(data.Node).ReadSnapshot(ctx, data.ID) })
+	open := func(ctx context.Context) (io.ReadCloser, error) { return c.node(data.Node).ReadSnapshot(ctx, data.ID) }
+	err = c.copy(ctx, o.volume, origin{data.Node, open})
 	if err != nil && !errors.Is(err, apierr.ErrAlreadyExists) {
 		return fmt.Errorf("restore the snapshot in dataSource: %w", err)
 	}

@@ -45,7 +45,9 @@ const (
 const (
 	// workers is larger than maxCopies, so that long copies do not hold up the other steps.
 	workers   = 8
-	maxCopies = 2
+	maxCopies = 3
+	// maxNodeCopies limits the copies from or to one node, so that a node that does not answer leaves a slot to other nodes.
+	maxNodeCopies = maxCopies - 1
 	// copyTimeout limits one attempt to copy a volume.
 	copyTimeout = 24 * time.Hour
 	// pollInterval is how often a step that waits is looked at again.
@@ -66,8 +68,7 @@ type controller struct {
 	write  Writer
 	events reconcile.Recorder
 	node   func(name string) disk
-	// copies has an element for each running copy.
-	copies chan struct{}
+	copies slots
 	notes  notes
 }
 
@@ -91,7 +92,6 @@ func newController(
 		write:  w,
 		events: events,
 		node:   node,
-		copies: make(chan struct{}, maxCopies),
 	}
 }
 

@@ -1,0 +1,44 @@
+package volumetransfer
+
+import (
+	"slices"
+	"sync"
+)
+
+// nodePair has the nodes of a copy, which may be the same.
+type nodePair struct{ from, to string }
+
+// slots limits the running copies, in the cluster and for each node.
+type slots struct {
+	mu      sync.Mutex
+	running []nodePair
+}
+
+// acquire takes a slot if the limits allow it, and reports whether it did.
+func (s *slots) acquire(p nodePair) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.running) >= maxCopies || s.countLocked(p.from) >= maxNodeCopies || s.countLocked(p.to) >= maxNodeCopies {
+		return false
+	}
+	s.running = append(s.running, p)
+	return true
+}
+
+// release frees a slot that acquire has taken.
+func (s *slots) release(p nodePair) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.Index(s.running, p)
+	s.running = slices.Delete(s.running, i, i+1)
+}
+
+func (s *slots) countLocked(node string) int {
+	n := 0
+	for _, p := range s.running {
+		if p.from == node || p.to == node {
+			n++
+		}
+	}
+	return n
+}
