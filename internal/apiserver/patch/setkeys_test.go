@@ -15,7 +15,7 @@ func TestFieldSetsWithNestedKeysAreNotRead(t *testing.T) {
 	text := `\"` + strings.Repeat(`\\\"{[\\\\`, 100) + `\"`
 	for _, tt := range []struct {
 		name, key string
-		kept      bool
+		retained  bool
 	}{
 		{"field", `f:{` + entries + `}`, true},
 		{"scalar value", `v:` + text, true},
@@ -28,8 +28,8 @@ func TestFieldSetsWithNestedKeysAreNotRead(t *testing.T) {
 		obj := deployment()
 		obj.ManagedFields = appliersOf(`{"`+tt.key+`":{}}`, 3)
 		err := f.Update(k, nil, obj, claims.RestoreManager, "")
-		if kept := len(obj.ManagedFields) == 3; err != nil || kept != tt.kept {
-			t.Errorf("%s: kept = %t, %v; want %t", tt.name, kept, err, tt.kept)
+		if retained := len(obj.ManagedFields) == 3; err != nil || retained != tt.retained {
+			t.Errorf("%s: retained = %t, %v; want %t", tt.name, retained, err, tt.retained)
 		}
 	}
 }
