@@ -317,10 +317,10 @@ func (w *rollbackCluster) runJob(claim string) {
 
 // checkWrites checks that no acknowledged write is lost, unless a person has asked for that.
 func (w *rollbackCluster) checkWrites() {
-	r := w.record()
-	requested := r.Update != nil && r.Update.Cause == rollback.Requested || r.Failure != nil && r.Failure.Cause == rollback.Requested &&
-		r.Update == nil
 	w.disks.locked(func() {
+		r := w.record() // under the lock, or a requested revert could run between the two readings
+		requested := r.Update != nil && r.Update.Cause == rollback.Requested ||
+			r.Update == nil && r.Failure != nil && r.Failure.Cause == rollback.Requested
 		for volume, words := range w.acknowledged {
 			present := strings.Fields(w.disks.volumes[volume])
 			w.acknowledged[volume] = slices.DeleteFunc(words, func(word string) bool {
