@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2027-01-02T17:42:34Z"
+date: "2027-01-02T22:53:42Z"
 gatewayAPIChannel: experimental
 gatewayAPIVersion: v1.6.3
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: wherry-project
   project: wherry
   url: https://github.com/wherry-project/wherry
-  version: v0.0.0-2400-ge55f4450ccfe
+  version: v0.0.0-2435-gf4f4a9ed66df
 kind: ConformanceReport
 mode: default
 profiles:
