@@ -154,6 +154,14 @@ type Subresource struct {
 	ByServer bool
 }
 
+// IsStream reports whether the subresource is a connection, such as exec or proxy: it has no body type, and is no part of the object.
+func (s Subresource) IsStream() bool {
+	if s.Name == "status" || s.Name == "scale" {
+		return false
+	}
+	return s.New == nil && s.OnUpdate == nil
+}
+
 // Scale gets and sets the scale of an object.
 type Scale struct {
 	// Get returns the desired and the current replicas, and the label selector as text.

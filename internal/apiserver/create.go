@@ -10,6 +10,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
+	"github.com/wherry-project/wherry/internal/apiserver/admission/dynamic"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -37,7 +38,7 @@ func (s *Server) Create(ctx context.Context, u api.User, t api.Target, obj runti
 			v.Warnings = append(v.Warnings, warned...)
 			return v, err
 		}
-		return api.Value{}, errStream(k, t)
+		return api.Value{}, errMethod()
 	}
 	object, err := typed(k, obj)
 	if err != nil {
@@ -52,13 +53,33 @@ func (s *Server) Create(ctx context.Context, u api.User, t api.Target, obj runti
 		return api.Value{}, errNames(object.GetName(), t.Name)
 	}
 	if k.Computed {
-		return s.computed.createComputed(ctx, u, k, t, object, o)
+		return s.createUnstored(ctx, u, k, t, object, o)
 	}
 	if object, err = stored(ctx, k, object, nil); err != nil {
 		return api.Value{}, err
 	}
 	v, err := s.writer.insert(ctx, u, k, object, o, false)
 	return s.toRequestVersion(ctx, k, v, err)
+}
+
+// createUnstored admits and handles an object of a computed kind, such as a Binding.
+func (s *Server) createUnstored(
+	ctx context.Context, u api.User, k *api.Kind, t api.Target, obj api.Object, o api.WriteOptions,
+) (api.Value, error) {
+	if dynamic.Exempt(k) { // access and token reviews need no snapshot for admission
+		return s.computed.createComputed(ctx, u, k, t, obj, o)
+	}
+	t.Name = obj.GetName()
+	warned, err := s.admitBody(ctx, u, k, t, admission.Create, obj, o)
+	if err != nil {
+		return api.Value{}, err
+	}
+	if obj.GetName() != t.Name { // policies were selected by the name before the mutation
+		return api.Value{}, errNames(obj.GetName(), t.Name)
+	}
+	v, err := s.computed.createComputed(ctx, u, k, t, obj, o)
+	v.Warnings = append(v.Warnings, warned...)
+	return v, err
 }
 
 // insert stores a new object. given has the storage version; requested is the

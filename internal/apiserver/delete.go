@@ -276,7 +276,7 @@ func (s *Server) DeleteCollectionWithin(
 			break
 		}
 		group.Go(func() (err error) {
-			deleted[i], warned[i], err = s.writer.deleteListed(gctx, u, k.Stored(), t, r, o)
+			deleted[i], warned[i], err = s.writer.deleteListed(gctx, u, k, t, r, o)
 			return err
 		})
 	}

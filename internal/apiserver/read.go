@@ -38,13 +38,6 @@ func (s *Server) get(ctx context.Context, u api.User, k *api.Kind, t api.Target,
 	if k.Computed {
 		return s.computed.getComputed(ctx, u, k, t)
 	}
-	switch t.Subresource {
-	case "", "status", "scale":
-	default: // a subresource that updates part of the object reads as the whole object
-		if sub, ok := k.Subresource(t.Subresource); !ok || sub.OnUpdate == nil {
-			return api.Value{}, errStream(k, t)
-		}
-	}
 	at, err := readAt(o.ResourceVersion, "", 0)
 	if err != nil {
 		return api.Value{}, err

@@ -161,15 +161,20 @@ func resolve(kinds *api.Kinds, t api.Target, verb string) (*api.Kind, error) {
 		return nil, NoResource()
 	}
 	verbs := k.Verbs
+	isStream := false
 	if t.Subresource != "" {
 		sub, ok := k.Subresource(t.Subresource)
 		if !ok {
 			return nil, NoResource()
 		}
 		verbs = sub.Verbs
+		isStream = sub.IsStream()
 	}
 	if !slices.Contains(verbs, verb) {
 		return nil, errMethod()
+	}
+	if isStream { // the verbs of proxy stand for HTTP methods, and give no right to the parent object
+		return nil, errStream(k, t)
 	}
 	return k, shaped(k, t, verb)
 }

@@ -416,6 +416,30 @@ func TestStatus(t *testing.T) {
 	})
 }
 
+func TestProxyGivesNoAccessToItsObject(t *testing.T) {
+	both(t, func(t *testing.T, c *cluster) {
+		tests := []struct{ resource, namespace, manifest string }{
+			{"pods", "demo", aPod},
+			{"services", "demo", `{metadata: {name: p}, spec: {ports: [{port: 80}]}}`},
+			{"nodes", "", `{metadata: {name: p}}`},
+		}
+		for _, tt := range tests {
+			obj := c.must(c.create(tt.resource, tt.namespace, tt.manifest))
+			at := c.at(tt.resource, tt.namespace, "p", "proxy")
+			want := tt.resource + "/proxy is a stream"
+
+			_, err := c.api.Get(t.Context(), admin, at, api.GetOptions{})
+			wants(t, err, apierr.ErrBadRequest, want)
+			_, err = c.api.Update(t.Context(), admin, at, obj, api.WriteOptions{})
+			wants(t, err, apierr.ErrBadRequest, want)
+			_, err = c.api.Patch(t.Context(), admin, at, types.MergePatchType, []byte(`{"status":null}`), api.WriteOptions{})
+			wants(t, err, apierr.ErrBadRequest, want)
+			_, err = c.api.Delete(t.Context(), admin, at, metav1.DeleteOptions{})
+			wants(t, err, apierr.ErrBadRequest, want)
+		}
+	})
+}
+
 func TestBinding(t *testing.T) {
 	both(t, func(t *testing.T, c *cluster) {
 		ctx := t.Context()

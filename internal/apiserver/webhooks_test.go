@@ -289,3 +289,75 @@ func TestWebhookRules(t *testing.T) {
 		}
 	}
 }
+
+func TestBindingOfANamespaceIsReviewed(t *testing.T) {
+	h := withHooks(t)
+	h.must(h.create("pods", "demo", aPod))
+	h.install(validating, "all", everything, "")
+	allowed := false
+	h.answers["all"] = func(q *admissionv1.AdmissionRequest) *admissionv1.AdmissionResponse {
+		return &admissionv1.AdmissionResponse{Allowed: allowed, Warnings: []string{q.Resource.Resource + "/" + q.Name}}
+	}
+	const binding = `{metadata: {name: p}, target: {kind: Node, name: n1}}`
+	if _, err := h.create("bindings", "demo", binding); err == nil {
+		t.Fatal("the pod was bound, although the webhook refuses everything")
+	}
+	if got := h.calls(); !slices.Equal(got, []string{"all CREATE v1/Binding"}) {
+		t.Errorf("calls %q, want one for the Binding", got)
+	}
+	h.mu.Lock()
+	allowed = true
+	h.mu.Unlock()
+	if v, err := h.create("bindings", "demo", binding); err != nil || !slices.Contains(v.Warnings, "bindings/p") {
+		t.Errorf("got %v and the warnings %q, want the warning bindings/p", err, v.Warnings)
+	}
+}
+
+func TestObjectSelectorSeesTheBody(t *testing.T) {
+	for _, c := range []struct{ app, want string }{{"checked", "labelled CREATE v1/Eviction eviction"}, {"other", ""}} {
+		t.Run(c.app, func(t *testing.T) {
+			h := withHooks(t)
+			h.must(h.create("pods", "demo", aPod))
+			h.install(validating, "labelled", everything, `objectSelector: {matchLabels: {app: checked}}`)
+			eviction := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Name: "p", Labels: map[string]string{"app": c.app}}}
+			_, err := h.api.Create(t.Context(), admin, h.at("pods", "demo", "p", "eviction"), eviction, api.WriteOptions{})
+			if got := strings.Join(h.calls(), ", "); err != nil || got != c.want {
+				t.Errorf("calls %q, %v, want %q", got, err, c.want)
+			}
+		})
+	}
+}
+
+func TestDeleteCollectionIsReviewedInTheRequestVersion(t *testing.T) {
+	h := withHooks(t)
+	h.must(h.create("horizontalpodautoscalers.autoscaling", "demo",
+		`{metadata: {name: a}, spec: {maxReplicas: 2, scaleTargetRef: {kind: Deployment, name: web, apiVersion: apps/v1}}}`))
+	const rule = `{apiGroups: [autoscaling], apiVersions: [v1], operations: [DELETE], resources: [horizontalpodautoscalers]}`
+	h.install(validating, "exact", rule, "matchPolicy: Exact")
+	at := h.at("horizontalpodautoscalers.autoscaling", "demo", "", "")
+	at.Version = "v1"
+	_, err := h.api.DeleteCollection(t.Context(), admin, at, api.ListOptions{}, metav1.DeleteOptions{})
+	const want = "exact DELETE v1/HorizontalPodAutoscaler"
+	if got := strings.Join(h.calls(), ", "); err != nil || got != want {
+		t.Errorf("calls %q, %v, want %q", got, err, want)
+	}
+}
+
+func TestSubresourceOfANamespaceIsSelectedByStoredLabels(t *testing.T) {
+	for _, c := range []struct{ name, sub, want string }{
+		{"status", "status", "all UPDATE v1/Namespace status"},
+		{"finalize", "finalize", "all UPDATE v1/Namespace finalize"},
+		{"the namespace itself", "", ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			h := withHooks(t)
+			ns := h.must(h.create("namespaces", "", `metadata: {name: team, labels: {hooks: wanted}}`)).(*corev1.Namespace).DeepCopy()
+			h.install(validating, "all", everything, `namespaceSelector: {matchLabels: {hooks: wanted}}`)
+			delete(ns.Labels, "hooks")
+			h.must(h.update("namespaces", ns, c.sub))
+			if got := strings.Join(h.calls(), ", "); got != c.want {
+				t.Errorf("calls %q, want %q", got, c.want)
+			}
+		})
+	}
+}

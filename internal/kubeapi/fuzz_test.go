@@ -34,6 +34,8 @@ func TestParsePath(t *testing.T) {
 		{"GET", "/api/v1", ""},
 		{"GET", "/apis/apps/v1", ""},
 		{"GET", "/api/v1/namespaces/n//pods", ""},
+		{"PATCH", "/api//namespaces/n/pods/p/proxy", ""},
+		{"GET", "/apis//v1/pods", ""},
 		{"GET", "/", ""},
 	}
 	for _, tt := range tests {

@@ -45,6 +45,8 @@ func parsePath(method string, u *url.URL) path {
 	}
 	parts := strings.Split(strings.Trim(full, "/"), "/")
 	switch {
+	case len(parts) >= 3 && slices.Contains(parts[:3], ""): // an empty group or version would be a second path to a resource
+		return path{}
 	case len(parts) >= 3 && parts[0] == "api":
 		p.Version = parts[1]
 		parts = parts[2:]

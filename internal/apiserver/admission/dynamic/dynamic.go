@@ -56,7 +56,7 @@ func (p *Plugins) Validating() admission.Plugin {
 func (p *Plugins) wanted(hooks, policies, bindings string) func(r *admission.Request) bool {
 	return func(r *admission.Request) bool {
 		noneConfigured := r.Snapshot.Count(hooks, "") == 0 && r.Snapshot.Count(bindings, "") == 0
-		if noneConfigured || exempt(r.Kind) || admission.FailsOver(r) {
+		if noneConfigured || Exempt(r.Kind) || admission.FailsOver(r) {
 			return false
 		}
 		asked := newRequest(r)

@@ -6,6 +6,7 @@ import (
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/admission/plugin/webhook/predicates/rules"
@@ -49,15 +50,17 @@ func (m *matcher) match(r *request) (v view, ok bool, err error) {
 	if !ok {
 		return v, false, nil
 	}
-	if !m.object.Empty() && !selects(m.object, r.Object) && !selects(m.object, r.Old) {
+	if !m.object.Empty() && !selects(m.object, r.subject()) && !selects(m.object, r.Old) {
 		return v, false, nil
 	}
 	ok, err = m.inNamespace(r)
 	return v, ok, err
 }
 
-func selects(s labels.Selector, obj api.Object) bool {
-	return obj != nil && s.Matches(labels.Set(obj.GetLabels()))
+// selects reports whether obj has metadata with matching labels. The options of a connection have no metadata.
+func selects(s labels.Selector, obj runtime.Object) bool {
+	meta, ok := obj.(metav1.Object)
+	return ok && s.Matches(labels.Set(meta.GetLabels()))
 }
 
 // inNamespace evaluates the namespaceSelector. A Namespace is matched by its own labels; other
@@ -67,7 +70,8 @@ func (m *matcher) inNamespace(r *request) (bool, error) {
 		return true, nil
 	}
 	if r.attributes.GetResource().Resource == namespaces {
-		if r.Object != nil {
+		// As in Kubernetes, a write to a subresource cannot avoid its review by changing the labels.
+		if r.Object != nil && r.Subresource == "" {
 			return selects(m.namespaces, r.Object), nil
 		}
 		return selects(m.namespaces, r.Old), nil
@@ -129,8 +133,8 @@ type inVersion struct {
 
 func (a inVersion) GetResource() schema.GroupVersionResource { return a.resource }
 
-// exempt reports whether a kind bypasses all webhooks and policies, so that a broken configuration
+// Exempt reports whether a kind bypasses all webhooks and policies, so that a broken configuration
 // can always be repaired and cannot lock users out.
-func exempt(k *api.Kind) bool {
+func Exempt(k *api.Kind) bool {
 	return k.Group == admissionv1.GroupName || k.Group == "authentication.k8s.io" || k.Group == "authorization.k8s.io"
 }
