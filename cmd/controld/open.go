@@ -164,7 +164,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 	})
 	d.events = upkeep.NewEvents(d.member.Name, func(u api.User) events.Sink { return d.api.As(u) }, codec.Catalog(), d.log)
 	d.users = authn.New(authn.Config{
-		Verifier: d.verifier, Token: d.tokens.User, StillValid: d.tokens.StillValid,
+		Verifier: d.verifier, CatchUp: d.raft.CatchUp, Token: d.tokens.User, StillValid: d.tokens.StillValid,
 		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Accepted: d.trustUser, Log: d.log,
 	})
 	d.cluster = cluster.New(cluster.Config{

@@ -46,7 +46,8 @@ func (c *clusterCommands) rotateCA() *cobra.Command {
 				return fmt.Errorf("the CA was rotated, but the kubeconfig could not be updated: %w", err)
 			}
 			if finish {
-				fmt.Fprintf(c.Out, "the old CA is no longer trusted; %s is up to date\n", file)
+				fmt.Fprintf(c.Out, "the old CA is no longer trusted; %s is up to date\n"+
+					"a member that is unreachable now trusts the old CA until it has caught up; check `wherry cluster members`\n", file)
 				return nil
 			}
 			fmt.Fprintf(c.Out, "a new CA signs users' certificates from now on; %s is up to date\n"+

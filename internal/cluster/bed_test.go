@@ -196,7 +196,7 @@ func newBed(t *testing.T) *bed {
 		Name: "c1", Member: "c1-0", Key: keys.Self().Key, Names: names, Addresses: addrs, Public: keys.PublicDER(), Keyring: keyring,
 	}))
 	b.api = testcluster.New(t, apiserver.Config{Store: b.store, Codec: codec}, records...)
-	b.pins.Use(b.store)
+	b.pins.Use(caughtUp{b.store})
 	verifier := pki.NewVerifier(b.ca.Certificate(), b.pins.Check, b.clock.Now)
 	b.pins.Follow(verifier)
 	users := authn.New(authn.Config{Verifier: verifier, Authorize: b.api.Authorize})

@@ -18,7 +18,7 @@ import (
 // Pins checks the keys of members and nodes against the cluster's pinned keys, for
 // [pki.NewVerifier] and for connections to other members. It may be called before Use.
 type Pins struct {
-	reader atomic.Pointer[store.Reader]
+	replica atomic.Pointer[Replica]
 	// before holds the keys of members that this replica knew when it last ran.
 	before []string
 
@@ -27,8 +27,16 @@ type Pins struct {
 	casRev uint64
 }
 
+// Replica is the state that Pins reads; *raftstore.Store implements it.
+type Replica interface {
+	store.Reader
+	// CaughtUp reports whether the replica has had the latest state since its start. Until then, the state may still have keys
+	// and CAs that were revoked before the restart.
+	CaughtUp() bool
+}
+
 // Use sets the state to read. Until it is called, no key is known to be pinned.
-func (p *Pins) Use(r store.Reader) { p.reader.Store(&r) }
+func (p *Pins) Use(r Replica) { p.replica.Store(&r) }
 
 // Remember sets the keys of members that this replica knew when it last ran. A restarted replica
 // applies its log only after a leader is elected, and the election may need a member that was
@@ -83,32 +91,37 @@ func (p *Pins) CheckRaft(peer pki.Peer) error {
 	return nil
 }
 
-// Follow makes a verifier use the CAs in the state. Until the state is available, the verifier
-// keeps its initial CAs.
+// Follow makes a verifier use the CAs in the state. The verifier keeps its initial CAs until the state is available, and while a
+// replica that has not caught up has another CA. With fresh, it first tries to read the latest state, for a member that was offline
+// during a rotation.
 func (p *Pins) Follow(v *pki.Verifier) {
-	first := v.CAs
+	initial := v.CAs
 	v.CAs = func(fresh bool) *pki.CAs {
-		if cas := p.currentCAs(fresh); cas != nil {
-			return cas
+		adopted := initial(fresh)
+		r := p.replica.Load()
+		if r == nil {
+			return adopted
 		}
-		return first(fresh)
+		if fresh {
+			ctx, cancel := context.WithTimeout(context.Background(), pinWait)
+			defer cancel()
+			_, _ = (*r).Snapshot(ctx, store.At{Level: store.Linearizable}) // administrators need the status also without a majority
+		}
+		outdated := !(*r).CaughtUp() // before the read, during which the replica may catch up
+		stored := p.storedCAs(*r)
+		switch {
+		case stored == nil:
+			return adopted
+		case outdated && !stored.Certificate().Equal(adopted.Certificate()):
+			return adopted
+		}
+		return stored
 	}
 }
 
-// currentCAs returns the CAs in the state, or nil. With fresh it first tries to read
-// the latest state, for a member that was offline during a rotation; without a majority
-// it uses the local state.
-func (p *Pins) currentCAs(fresh bool) *pki.CAs {
-	r := p.reader.Load()
-	if r == nil {
-		return nil
-	}
-	if fresh {
-		ctx, cancel := context.WithTimeout(context.Background(), pinWait)
-		defer cancel()
-		_, _ = (*r).Snapshot(ctx, store.At{Level: store.Linearizable})
-	}
-	snap, err := (*r).Snapshot(context.Background(), store.At{Level: store.Any})
+// storedCAs returns the CAs in the local state, or nil.
+func (p *Pins) storedCAs(r store.Reader) *pki.CAs {
+	snap, err := r.Snapshot(context.Background(), store.At{Level: store.Any})
 	if err != nil {
 		return nil // the replica is closing
 	}
@@ -141,16 +154,20 @@ var errNoState = apierr.Unavailable("this member has not read the cluster's stat
 // check reports whether the state has pinned the peer's key. It returns an error if the
 // key was removed, or if the state cannot be read.
 func (p *Pins) check(ctx context.Context, peer pki.Peer, at store.At) (bool, error) {
-	r := p.reader.Load()
+	r := p.replica.Load()
 	if r == nil {
 		return false, errNoState
 	}
+	outdated := at.Level == store.Any && !(*r).CaughtUp() // before the read, during which the replica may catch up
 	snap, err := (*r).Snapshot(ctx, at)
 	if err != nil {
 		return false, fmt.Errorf("the pinned key cannot be looked up now: %w", err)
 	}
 	if _, gone := snap.Get(removedKey(peer.Key)); gone {
 		return false, pki.ErrRemoved
+	}
+	if outdated && !slices.Contains(p.before, peer.Key) { // members survey each other for the status, also without a leader
+		return false, nil
 	}
 	id, revision, err := record.Read[identity](snap, identityKey(peer.Role, peer.Name))
 	if err != nil {

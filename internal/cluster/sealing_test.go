@@ -269,7 +269,7 @@ func TestBackupStream(t *testing.T) {
 		t.Fatal(err)
 	}
 	pins := &cluster.Pins{}
-	pins.Use(holding{got.State})
+	pins.Use(caughtUp{holding{got.State}})
 	old := b.wraps()[1][0] // the only member's
 	if err := pins.Check(pki.Peer{Role: pki.Member, Name: "c1", Key: old}); !errors.Is(err, pki.ErrPinned) ||
 		!strings.Contains(err.Error(), "removed") {

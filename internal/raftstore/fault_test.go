@@ -267,3 +267,25 @@ func TestNoMajority(t *testing.T) {
 		t.Errorf("after one is back: %q", got)
 	}
 }
+
+func TestRestartedReplicaCatchesUpOnlyWithAMajority(t *testing.T) {
+	c := newCluster(t, 3, Limits{})
+	c.set(c.leader(), "a", "1")
+	all := c.all()
+	for _, m := range all {
+		c.stop(m, true)
+	}
+	first := c.restart(all[0])
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	if err := first.CatchUp(ctx); err == nil || first.CaughtUp() {
+		t.Errorf("alone: CatchUp returned %v and CaughtUp %v, want an error and false", err, first.CaughtUp())
+	}
+	second := c.restart(all[1])
+	c.set(second, "b", "1")
+	c.get(first, "b")
+	c.stop(second, true)
+	if err := first.CatchUp(ctx); err != nil {
+		t.Errorf("alone again after a read: %v, want no error", err)
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -30,6 +31,7 @@ type Store struct {
 	metrics   *metrics
 	abort     context.CancelFunc // aborts the transport's requests, and ends life.ctx
 	closed    sync.Once
+	caughtUp  atomic.Bool
 
 	life       *lifetime
 	lib        *library

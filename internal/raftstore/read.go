@@ -32,7 +32,23 @@ func (s *Store) Snapshot(ctx context.Context, at store.At) (*store.Snapshot, err
 	if at.Level == store.Exactly {
 		return s.mem.SnapshotAt(revision)
 	}
+	if at.Level == store.Linearizable {
+		s.caughtUp.Store(true)
+	}
 	return s.mem.Snapshot(), nil
+}
+
+// CaughtUp reports whether a linearizable read has succeeded since Open. Until then, the state can be older than before the
+// restart, because a replica starts from its last snapshot and applies its log only under a leader.
+func (s *Store) CaughtUp() bool { return s.caughtUp.Load() }
+
+// CatchUp makes a linearizable read, unless the replica has caught up already.
+func (s *Store) CatchUp(ctx context.Context) error {
+	if s.CaughtUp() {
+		return nil
+	}
+	_, err := s.Snapshot(ctx, store.At{Level: store.Linearizable})
+	return err
 }
 
 // Watch implements store.Watcher. If this replica has not reached from yet, Watch waits for it.

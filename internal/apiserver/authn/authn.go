@@ -33,6 +33,8 @@ type Verifier interface {
 // Config configures an Authenticator.
 type Config struct {
 	Verifier Verifier
+	// CatchUp waits until a restarted member no longer has tokens and permissions that were revoked before. It may be nil.
+	CatchUp func(ctx context.Context) error
 	// Token returns the user of a bearer token. An error rejects the request. A nil Token rejects all
 	// tokens.
 	Token func(ctx context.Context, token string) (api.User, error)
@@ -87,13 +89,27 @@ func (a *Authenticator) User(ctx context.Context, s *tls.ConnectionState, author
 		return api.User{}, a.refuse(errors.New("the client certificate has no common name, so it names no user"))
 	case p.Role == pki.Node: // the UID tells the machine from a successor of the same name
 		return a.accept(ctx, api.User{Name: p.User, UID: p.Key, Groups: p.Groups}), nil
+	case p.Role == pki.User && !slices.Contains(p.Groups, pki.MastersGroup): // an administrator's permissions are not in the state
+		if err := a.catchUp(ctx); err != nil {
+			return api.User{}, err
+		}
 	}
 	return a.accept(ctx, api.User{Name: p.User, Groups: p.Groups}), nil
+}
+
+func (a *Authenticator) catchUp(ctx context.Context) error {
+	if a.cfg.CatchUp == nil {
+		return nil
+	}
+	return a.cfg.CatchUp(ctx)
 }
 
 func (a *Authenticator) token(ctx context.Context, token string) (api.User, error) {
 	if a.cfg.Token == nil {
 		return api.User{}, a.refuse(errors.New("bearer tokens are not accepted here"))
+	}
+	if err := a.catchUp(ctx); err != nil {
+		return api.User{}, err
 	}
 	u, err := a.cfg.Token(ctx, token)
 	if err == nil {

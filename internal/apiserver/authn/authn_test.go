@@ -134,3 +134,27 @@ func TestImpersonate(t *testing.T) {
 		t.Errorf("got %v, want forbidden", err)
 	}
 }
+
+func TestOnlyAdministratorsBeforeCatchingUp(t *testing.T) {
+	tests := []struct {
+		name   string
+		peer   pki.Peer
+		header string
+		want   error
+	}{
+		{name: "anonymous"},
+		{name: "administrator", peer: pki.Peer{Role: pki.User, User: "admin", Groups: []string{pki.MastersGroup}}},
+		{name: "other certificate", peer: pki.Peer{Role: pki.User, User: "jane"}, want: apierr.ErrUnavailable},
+		{name: "token", header: "Bearer abc", want: apierr.ErrUnavailable},
+	}
+	for _, tt := range tests {
+		a := authn.New(authn.Config{
+			Verifier: answer{peer: tt.peer},
+			CatchUp:  func(context.Context) error { return apierr.Unavailable("no leader") },
+			Token:    func(context.Context, string) (api.User, error) { return api.User{Name: "jane"}, nil },
+		})
+		if _, err := a.User(t.Context(), nil, tt.header); !errors.Is(err, tt.want) {
+			t.Errorf("%s: got %v, want %v", tt.name, err, tt.want)
+		}
+	}
+}

@@ -74,7 +74,7 @@ func TestAnswerOfARemovedMember(t *testing.T) {
 	}
 	commit(store.Command{Changes: found})
 	var pins cluster.Pins
-	pins.Use(state)
+	pins.Use(caughtUp{state})
 	m := NewMembership(MembershipConfig{
 		Member:  member.Member{Members: []string{"127.0.0.1:1", l.Addr().String()}},
 		Address: "127.0.0.1:1",
@@ -98,3 +98,7 @@ func TestAnswerOfARemovedMember(t *testing.T) {
 		t.Errorf("the response of a removed member was not ignored: %v", err)
 	}
 }
+
+type caughtUp struct{ store.Reader }
+
+func (caughtUp) CaughtUp() bool { return true }
