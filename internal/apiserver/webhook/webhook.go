@@ -25,12 +25,15 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/base/tlsclient"
 )
 
 const (
 	// idle is how long a connection is kept for the next call. It is shorter than the usual idle timeout
 	// of servers, so that a call rarely meets a connection that the server is closing.
 	idle = 30 * time.Second
+	// handshakeTimeout is the longest timeout of a webhook. net/http continues a handshake after its call has ended.
+	handshakeTimeout = 30 * time.Second
 	// maxTransports bounds the number of connection pools that are kept.
 	maxTransports = 256
 	// minAnswer is the number of bytes that every answer may have. An answer to a long request may be
@@ -216,7 +219,8 @@ func (c *Client) newTransport(s Server, identity *tls.Certificate) (*http.Transp
 			VerifyPeerCertificate: certparse.CheckChain,
 		},
 		IdleConnTimeout: idle, MaxIdleConnsPerHost: 16, MaxResponseHeaderBytes: 1 << 20,
-		Proxy: http.ProxyFromEnvironment,
+		Proxy:               http.ProxyFromEnvironment,
+		TLSHandshakeTimeout: handshakeTimeout,
 	}
 	if len(s.CABundle) > 0 {
 		t.TLSClientConfig.RootCAs = x509.NewCertPool()
@@ -232,6 +236,7 @@ func (c *Client) newTransport(s Server, identity *tls.Certificate) (*http.Transp
 		t.Proxy = nil
 		t.DialContext = c.dialService
 	}
+	tlsclient.Configure(t)
 	return t, nil
 }
 

@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"crypto/tls"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // generous is the time limit of calls that should succeed.
@@ -183,5 +185,49 @@ func TestLongAnswer(t *testing.T) {
 	err := c.Call(t.Context(), at(""), generous, message{}, &message{})
 	if err == nil || !strings.Contains(err.Error(), "the answer is longer than 8388608 bytes") {
 		t.Errorf("error %v", err)
+	}
+}
+
+func TestStalledServerIsDisconnected(t *testing.T) {
+	chain, key, err := cert.GenerateSelfSignedCertKey("hook.demo.svc", nil, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pair, err := tls.X509KeyPair(chain, key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	tests := []struct {
+		name   string
+		serve  func(*tls.Conn)
+		within time.Duration
+	}{
+		{"in the handshake", func(*tls.Conn) {}, time.Minute},
+		{"after the request", func(conn *tls.Conn) {
+			if r, err := http.ReadRequest(bufio.NewReader(conn)); err == nil {
+				_, _ = io.Copy(io.Discard, r.Body)
+			}
+		}, time.Second},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				near, far := net.Pipe()
+				defer far.Close()
+				go tt.serve(tls.Server(far, &tls.Config{Certificates: []tls.Certificate{pair}, SessionTicketsDisabled: true}))
+				c := New(func(context.Context, string, string, int32) (net.Conn, error) { return near, nil })
+				s := Server{Service: &Service{Namespace: "demo", Name: "hook"}, Insecure: true}
+
+				start := time.Now()
+				err := c.Call(t.Context(), s, time.Second, message{}, &message{})
+				if took := time.Since(start); took != time.Second || !errors.Is(err, context.DeadlineExceeded) {
+					t.Errorf("Call returned %v after %v, want DeadlineExceeded after 1s", err, took)
+				}
+				time.Sleep(tt.within)
+				if _, err := far.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
+					t.Errorf("the server's Read returned %v after %v, want EOF", err, tt.within)
+				}
+			})
+		})
 	}
 }

@@ -126,14 +126,18 @@ func (p *Proxy) send(r *http.Request, b *backend, m connectMethod) (res *http.Re
 		if err != nil {
 			return err
 		}
-		attempt := addressed(r, e, m)
-		if r.GetBody != nil {
-			if attempt.Body, err = r.GetBody(); err != nil {
+		for {
+			attempt := addressed(r, e, m)
+			if r.GetBody != nil {
+				if attempt.Body, err = r.GetBody(); err != nil {
+					return err
+				}
+			}
+			res, err = sendAttempt(transport, attempt) //nolint:bodyclose // the caller closes it
+			if !errors.Is(err, errEvicted) || r.Context().Err() != nil {
 				return err
 			}
 		}
-		res, err = transport.RoundTrip(attempt) //nolint:bodyclose // the caller closes it
-		return err
 	})
 	return res, err
 }

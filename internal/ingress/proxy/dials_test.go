@@ -109,7 +109,7 @@ func TestApplyWaitsForNoStalledServer(t *testing.T) {
 				if !applied.Load() {
 					t.Fatal("Apply waits for the server")
 				}
-				time.Sleep(idleHTTP1 + time.Second)
+				time.Sleep(idleHTTP1 / 2) // the idle timeout must not close the socket in place of Apply
 				equal(t, "the socket is closed", open.Err() != nil, true)
 			})
 		})

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/base/tlsclient"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -232,7 +233,7 @@ func (p *Proxy) connect(ctx context.Context, to destination, protocol routing.Pr
 			config.NextProtos = []string{"h2"}
 		}
 	}
-	return startTLS(ctx, conn, config)
+	return tlsclient.Handshake(ctx, conn, config)
 }
 
 // backendCiphers returns Go's secure cipher suites, and the AES suites with RSA key exchange: nginx accepts these, and

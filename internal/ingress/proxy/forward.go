@@ -152,12 +152,14 @@ func (f *forwarder) RoundTrip(out *http.Request) (*http.Response, error) {
 		tried = append(tried, f.endpoint)
 
 		attempt, body, progress := f.newAttempt(out, method)
-		res, err := transport.RoundTrip(attempt)
+		res, err := sendAttempt(transport, attempt)
 		if err != nil && errors.Is(context.Cause(attempt.Context()), errAttemptTimeout) {
 			err = errAttemptTimeout
 		}
 		unreachable = nil
 		switch {
+		case errors.Is(err, errEvicted) && out.Context().Err() == nil && f.upload.withdraw(body):
+			tried = tried[:len(tried)-1] // the endpoint has not failed, so the attempt does not count
 		case f.sel.wantsRetry(len(tried), res, err) && out.Context().Err() == nil && f.upload.withdraw(body):
 			if err == nil {
 				res.Body.Close()

@@ -2,10 +2,12 @@ package proxy
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"net/http/httptrace"
 	"sync"
+	"sync/atomic"
 
 	"github.com/wherry-project/wherry/internal/ingress/proxy/quota"
 	"github.com/wherry-project/wherry/internal/routing"
@@ -14,6 +16,10 @@ import (
 // maxIdleHTTP2 limits the HTTP/2 connections to endpoints that may stay open without a request. net/http has no such limit, and
 // opens a connection for each request if the endpoint allows no further streams.
 const maxIdleHTTP2 = 256
+
+// errEvicted means that a request was not sent, because the transport chose a pooledConn that had closed for lack of a slot.
+// The transport has then dropped that connection.
+var errEvicted = errors.New("the idle connection was evicted")
 
 // pooledConn is the socket of an HTTP/2 connection. When it first becomes idle, it takes a slot for the rest of its life, or closes.
 type pooledConn struct {
@@ -25,6 +31,8 @@ type pooledConn struct {
 	holders int
 	hasSlot bool
 	closed  bool
+
+	evicted atomic.Bool // never changes while the connection has a holder
 }
 
 func (c *pooledConn) acquire() {
@@ -47,8 +55,19 @@ func (c *pooledConn) release() {
 	c.hasSlot = c.slots.Acquire(c.namespace, 1)
 	if !c.hasSlot {
 		c.closed = true
+		c.evicted.Store(true)
 		_ = c.Conn.Close() // the transport's Read fails, so it drops the connection
 	}
+}
+
+// Write implements io.Writer. If the preface cannot be written, the transport also fails the requests of concurrent dials with
+// this error, without calling GotConn.
+func (c *pooledConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	if err != nil && c.evicted.Load() {
+		return n, errEvicted
+	}
+	return n, err
 }
 
 // Close implements io.Closer.
@@ -90,6 +109,12 @@ func (h *connHolder) hold(conn net.Conn) {
 	h.conn = c
 }
 
+func (h *connHolder) isEvicted() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.conn != nil && h.conn.evicted.Load()
+}
+
 func (h *connHolder) end() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -102,6 +127,7 @@ func (h *connHolder) end() {
 type connLease struct {
 	namespace    string
 	dialed, used connHolder
+	gotEvicted   atomic.Bool // the last connection of the current attempt was evicted before the request held it
 }
 
 // connLeaseKey is the key of a *connLease in the context of a dial.
@@ -117,6 +143,21 @@ func withConnLease(r *http.Request, protocol routing.Protocol, namespace string)
 		lease.dialed.end()
 		lease.used.end()
 	})
-	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { lease.used.hold(info.Conn) }}
+	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		lease.used.hold(info.Conn)
+		lease.gotEvicted.Store(lease.used.isEvicted())
+	}}
 	return r.WithContext(httptrace.WithClientTrace(context.WithValue(r.Context(), connLeaseKey{}, lease), trace))
+}
+
+// sendAttempt is t.RoundTrip, but returns errEvicted in place of the various errors that net/http has for an evicted connection.
+func sendAttempt(t *http.Transport, attempt *http.Request) (*http.Response, error) {
+	res, err := t.RoundTrip(attempt)
+	if lease, ok := attempt.Context().Value(connLeaseKey{}).(*connLease); ok {
+		evicted := lease.gotEvicted.Swap(false)
+		if evicted && err != nil {
+			return nil, errEvicted
+		}
+	}
+	return res, err
 }

@@ -1,13 +1,17 @@
 package proxy
 
 import (
+	"context"
 	"crypto/tls"
+	"net"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/ingress/proxy/quota"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -46,5 +50,49 @@ func TestIdleHTTP2ConnectionsAreLimited(t *testing.T) {
 			equal(t, "a request that outlasts another on its connection", b.get("http://a.test/slow").result(), "slow")
 			time.Sleep(2 * idleHTTP2)
 		}
+	})
+}
+
+// lateErrorConn delays the errors of Read, so the transport still chooses the connection after it was closed.
+type lateErrorConn struct{ net.Conn }
+
+func (c lateErrorConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if err != nil {
+		time.Sleep(time.Second)
+	}
+	return n, err
+}
+
+func TestRequestSurvivesEvictedConnection(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		b.idleSlots = quota.New(0)
+		b.dial = func(ctx context.Context, to string, _ bool) (net.Conn, error) {
+			conn, err := b.net.dial(ctx, to)
+			return lateErrorConn{conn}, err
+		}
+		var received atomic.Int32
+		config := &tls.Config{Certificates: []tls.Certificate{*b.certificate}, NextProtos: []string{"h2"}}
+		web := b.serveOn(tls.NewListener(b.net.listen(t), config), func(w http.ResponseWriter, r *http.Request) {
+			received.Add(1)
+			if r.URL.Path == "/abort" {
+				panic(http.ErrAbortHandler)
+			}
+			echo("web")(w, r)
+		})
+		b.apply(&routing.Route{Protocol: routing.GRPCS, Target: b.backend("web", web.Addr)})
+		for _, step := range []struct{ name, path, body, want string }{
+			{"the first request", "/", "", "web"},
+			{"without a body", "/", "", "web"},
+			{"with a body", "/", "data", "web"},
+			{"aborted by the endpoint", "/abort", "", "502"},
+		} {
+			got := b.do(http.MethodPost, "http://a.test"+step.path, strings.NewReader(step.body))
+			synctest.Wait()
+			equal(t, step.name+": answer", got.result(), step.want)
+			equal(t, step.name+": body", got.seen.Body, step.body)
+			equal(t, step.name+": requests at the endpoint", received.Swap(0), 1)
+		}
+		equal(t, "counted retries", b.retries.Load(), 0)
 	})
 }

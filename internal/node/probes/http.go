@@ -12,6 +12,7 @@ import (
 	"strconv"
 
 	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/base/tlsclient"
 )
 
 // maxBody is how much of a response body is read, in bytes.
@@ -73,6 +74,7 @@ func (h HTTP) Get(ctx context.Context) (status int, body string, err error) {
 		// As in Kubernetes, the address is the identity.
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true, VerifyPeerCertificate: certparse.CheckChain},
 	}
+	tlsclient.Configure(transport)
 	defer transport.CloseIdleConnections()
 	answer, err := (&http.Client{Transport: transport, CheckRedirect: sameHost}).Do(r)
 	if err != nil {

@@ -2,11 +2,13 @@ package probes
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httptrace"
 	"net/url"
 	"strconv"
 	"strings"
@@ -341,5 +343,19 @@ func TestResponseHeadersAreLimited(t *testing.T) {
 	_, _, err := HTTP{Scheme: "http", Host: at.IP.String(), Port: at.Port}.Get(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "headers exceeded") {
 		t.Errorf("128 KiB of headers: got %v, want an error about their size", err)
+	}
+}
+
+func TestHTTPSUsesNoPlainTLSConn(t *testing.T) {
+	s := httptest.NewTLSServer(http.NotFoundHandler())
+	defer s.Close()
+	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		if _, plain := info.Conn.(*tls.Conn); plain {
+			t.Error("got a *tls.Conn, whose Close the server can block; want a connection from tlsclient")
+		}
+	}})
+	at := s.Listener.Addr().(*net.TCPAddr)
+	if _, _, err := (HTTP{Scheme: "https", Host: at.IP.String(), Port: at.Port}).Get(ctx); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/base/outbound"
+	"github.com/wherry-project/wherry/internal/base/tlsclient"
 )
 
 const maxRedirects = 10
@@ -176,6 +177,7 @@ func (c *client) transport(req *http.Request) (*http.Transport, error) {
 		MaxResponseHeaderBytes: 1 << 20,
 		IdleConnTimeout:        30 * time.Second, MaxIdleConnsPerHost: 8,
 	}
+	tlsclient.Configure(t)
 	c.transports[host] = t
 	return t, nil
 }
