@@ -34,8 +34,9 @@ type Route struct {
 	Spec   *routes.Spec
 	// Parents has an entry for each of the route's parents that is Wherry's.
 	Parents []*Parent
-	// LacksParent means that the route names a Gateway or a ListenerSet that does not exist.
-	LacksParent bool
+	// LacksListener means that a Gateway or a ListenerSet that the route names gives it no listener of Wherry's, for whatever
+	// reason, or a listener that takes no names.
+	LacksListener bool
 	// Excess means that the namespace has too many routes to find this route's listeners.
 	Excess bool
 	// Protection is the name of another implementation's policy for the route, or empty.
@@ -118,13 +119,13 @@ func (m *Model) addParent(r *Route, ref gatewayv1.ParentReference, effort map[st
 		return
 	}
 	owner, exists := m.parents[key]
-	r.LacksParent = r.LacksParent || !exists
 	if !exists && effort[namespace] <= maxEffort {
 		m.problems.report(r.Object, routes.Faultf(gatewayv1.RouteReasonNoMatchingParent, "the %s %s/%s does not exist, so it does not "+
 			"serve the route; correct the name and the namespace in spec.parentRefs", or(ref.Kind, kindGateway), key.Namespace, key.Name),
 			true)
 	}
 	if owner == nil {
+		r.LacksListener = true
 		return
 	}
 	p := &Parent{Gateway: owner.gateway, ref: ref}
@@ -145,6 +146,10 @@ func (m *Model) addParent(r *Route, ref gatewayv1.ParentReference, effort map[st
 		r.Excess = true
 		p.Listeners = nil
 		p.refusal = excess
+	}
+	takesNoNames := func(l *Listener) bool { return l.Socket == nil }
+	if len(p.Listeners) == 0 || slices.ContainsFunc(p.Listeners, takesNoNames) {
+		r.LacksListener = true
 	}
 	m.problems.report(r.Object, p.refusal, true)
 }

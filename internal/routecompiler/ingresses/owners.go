@@ -126,12 +126,12 @@ func (in inputs) unservedClaims() map[hostClaim]bool {
 	return claims
 }
 
-// waitingClaims returns the host names of the routes that lack a parent or all listeners. Nothing tells to which hosts the missing
+// waitingClaims returns the host names of the routes that lack a listener on any parent. Nothing tells to which hosts the missing
 // listeners had narrowed these names.
 func (in inputs) waitingClaims() map[hostClaim]bool {
 	claims := map[hostClaim]bool{}
 	for _, r := range in.routes {
-		if len(r.places) > 0 && !r.LacksParent {
+		if len(r.places) > 0 && !r.LacksListener {
 			continue
 		}
 		for _, name := range r.Spec.Hostnames {

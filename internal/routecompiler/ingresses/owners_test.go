@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 func (c *cluster) expectOwners(when string, want map[string]string) {
@@ -57,14 +59,93 @@ func TestUnservedRouteRetainsItsHosts(t *testing.T) {
 	}
 }
 
+func TestRouteWithAWorkingParentRetainsTheHostOfAnother(t *testing.T) {
+	const (
+		app       = "{name: app, port: 80, protocol: HTTP, hostname: app.x, " + fromAll + "}"
+		closed    = "{name: app, port: 80, protocol: HTTP, hostname: app.x}"
+		other     = "{name: other, port: 81, protocol: HTTP, " + fromAll + "}"
+		tcp       = "{name: tcp, port: 80, protocol: TCP}"
+		toGateway = "{name: edge, namespace: net}"
+		toSection = "{name: edge, namespace: net, sectionName: app}"
+		toSet     = "{kind: ListenerSet, name: set, namespace: net}"
+	)
+	plain := []string{edge(other + ", " + app)}
+	withClass := []string{
+		"GatewayClass /second: controllerName: " + routing.GatewayController,
+		"Gateway net/edge: gatewayClassName: second, listeners: [" + app + "]",
+	}
+	withSet := []string{edge(other, allSets), "ListenerSet net/set: parentRef: {name: edge}, listeners: [" + app + "]"}
+	for _, tc := range []struct {
+		name, parent     string
+		objects          []string
+		deleted, applied string
+	}{
+		{"the class is missing", toGateway, withClass, "GatewayClass /second", ""},
+		{"the ListenerSet's Gateway is missing", toSet, withSet, "Gateway net/edge", ""},
+		{"the ListenerSet is not allowed", toSet, withSet, "", edge(other)},
+		{"the listener is missing", toSection, plain, "", edge(other)},
+		{"the listener refuses the route", toGateway, plain, "", edge(closed)},
+		{"one of two listeners has a conflict", toGateway, plain, "", edge(other + ", " + tcp + ", " + app)},
+		{"the Gateway is invalid", toGateway, plain, "", edge(app, "addresses: [{value: typo}]")},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			route := func(parents string) string {
+				return "HTTPRoute a/app: parentRefs: [" + parents + "], rules: [{" + toWeb + "}]"
+			}
+			const toInner = "{name: inner, namespace: net}"
+			c := newGatewayCluster(t)
+			c.apply(tc.objects...)
+			c.apply("Gateway net/inner: gatewayClassName: wherry, listeners: ["+other+"]", route(tc.parent+", "+toInner))
+			c.expectOwners("with both parents", map[string]string{"app.x": "a"})
+			c.ingress("b/waiting", "app.x/ web")
+			if tc.deleted != "" {
+				c.drop(tc.deleted)
+			} else {
+				c.apply(tc.applied)
+			}
+			c.expectOwners("without the listener", map[string]string{"app.x": "a"})
+			c.apply(route(toInner))
+			c.expectOwners("without the reference", map[string]string{"app.x": "b"})
+		})
+	}
+}
+
 func TestAdministratorMovesARetainedHost(t *testing.T) {
 	const listener = "name: http, port: 80, protocol: HTTP, hostname: app.x"
 	c := newGatewayCluster(t)
 	c.apply(edge("{"+listener+", "+fromAll+"}"), "HTTPRoute a/app: "+onEdge+", hostnames: ['*.x'], rules: [{"+toWeb+"}]")
 	c.ingress("a/app", "app.x/ web").Spec.IngressClassName = new("missing")
 	c.settle()
-	c.apply(edge("{"+listener+"}"), "HTTPRoute net/app: "+onEdge+", rules: [{"+toWeb+"}]")
+	c.apply(edge("{" + listener + "}"))
+	c.ingress("b/new", "app.x/ web")
+	c.expectOwners("before the edit", map[string]string{"app.x": "a"})
+	if h := c.settle().Config.Hosts["app.x"]; h != nil {
+		t.Errorf("before the edit, app.x is served as %+v, want no host", h)
+	}
+	c.objects[OwnersKey] = &corev1.ConfigMap{Data: map[string]string{"app.x": "b"}}
+	c.expectOwners("after the edit", map[string]string{"app.x": "b"})
+	if got, want := summary(c.settle().Config), "app.x[b] />b/web"; got != want {
+		t.Errorf("after the edit, the hosts are %q, want %q", got, want)
+	}
+}
+
+// A listener serves a route whoever owns the host, so the move shows in the home zone.
+func TestAdministratorMovesARetainedHostToARoute(t *testing.T) {
+	const listener = "name: http, port: 80, protocol: HTTP, hostname: " + shopHost
+	c := newGatewayCluster(t)
+	c.settings("{ingress-dns-zone: home.arpa}")
+	c.apply(edge("{"+listener+", "+fromAll+"}"), "HTTPRoute a/app: "+onEdge+", rules: [{"+toWeb+"}]")
 	c.settle()
-	c.objects[OwnersKey] = &corev1.ConfigMap{Data: map[string]string{"app.x": "net"}}
-	c.expectOwners("after the edit", map[string]string{"app.x": "net"})
+	c.apply(edge("{"+listener+"}"), "HTTPRoute net/app: "+onEdge+", rules: [{"+toWeb+"}]")
+	c.expectOwners("before the edit", map[string]string{shopHost: "a"})
+	if name, resolves := c.settle().Config.Names[shopHost]; resolves {
+		t.Errorf("before the edit, the host resolves to %+v, want no name", name)
+	}
+	c.objects[OwnersKey] = &corev1.ConfigMap{Data: map[string]string{shopHost: "net"}}
+	c.expectOwners("after the edit", map[string]string{shopHost: "net"})
+	cfg := c.settle().Config
+	_, resolves := cfg.Names[shopHost]
+	if got := servers(cfg, shopHost); got != "80:net" || !resolves {
+		t.Errorf("after the edit, the host goes to %q and resolves: %t; want 80:net and true", got, resolves)
+	}
 }
