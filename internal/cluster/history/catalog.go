@@ -144,17 +144,21 @@ func (c *catalog) points() ([]points.Point, error) {
 	if err != nil {
 		return nil, err
 	}
-	known := byID(copies)
+	recorded := len(copies)
+	known := byLocation(copies)
 	for _, found := range c.onNodes {
-		if _, repeated := known[found.ID]; !repeated && !c.isInUse(found) {
-			known[found.ID] = found
+		if _, repeated := known[locationOf(found)]; !repeated && !c.isInUse(found) {
+			known[locationOf(found)] = found
 			copies = append(copies, found)
 		}
 	}
 	for i := range copies {
 		copies[i] = c.updates.Place(copies[i])
 	}
-	all := points.Group(append(copies, c.backedUp()...), c.states())
+	backups := c.backedUp()
+	states := c.states()
+	lengthenSharedIDs(copies[recorded:], slices.Concat(copies, backups), states)
+	all := points.Group(append(copies, backups...), states)
 	for i, p := range all {
 		if p.Reason == points.BeforeUpdate {
 			all[i].Objects = c.updates.Objects(p.Copies[0].Batch)
@@ -163,11 +167,39 @@ func (c *catalog) points() ([]points.Point, error) {
 	return all, nil
 }
 
-// byID returns the first copy with each ID.
-func byID(copies []points.Copy) map[string]points.Copy {
-	found := map[string]points.Copy{}
+// lengthenSharedIDs gives each reported copy its long ID if another copy or a state has the same short ID. Otherwise a node could
+// make the ID of any point ambiguous. all includes reported.
+func lengthenSharedIDs(reported, all []points.Copy, states []points.State) {
+	uses := map[string]int{}
+	for _, c := range all {
+		uses[c.ID]++
+	}
+	for _, state := range states {
+		uses[state.ID]++
+	}
+	for i, c := range reported {
+		if uses[c.ID] > 1 {
+			reported[i].ID = points.LongIDOf(c.Node, c.Form, c.Handle)
+		}
+	}
+}
+
+// location identifies a copy on a node. Unlike the copy's ID, no other node can take it.
+type location struct {
+	node   string
+	form   points.Form
+	handle string
+}
+
+func locationOf(c points.Copy) location {
+	return location{node: c.Node, form: c.Form, handle: c.Handle}
+}
+
+// byLocation returns the first copy at each location.
+func byLocation(copies []points.Copy) map[location]points.Copy {
+	found := map[location]points.Copy{}
 	for _, c := range slices.Backward(copies) {
-		found[c.ID] = c
+		found[locationOf(c)] = c
 	}
 	return found
 }
@@ -196,17 +228,16 @@ func (c *catalog) snapshots() ([]points.Copy, error) {
 	if err != nil || c.present == nil {
 		return nil, err
 	}
-	onNodes := byID(c.onNodes)
+	onNodes := byLocation(c.onNodes)
 	var copies []points.Copy
 	for _, snapshot := range list {
 		data, err := snapshots.Find(c.snap, c.namespace, snapshot.Name)
 		if err != nil { // status reports a snapshot that has failed or is lost
 			continue
 		}
-		id := points.IDOf(data.Node, points.Snapshot, data.ID)
-		described := onNodes[id]
+		described := onNodes[location{node: data.Node, form: points.Snapshot, handle: data.ID}]
 		next := points.Copy{
-			ID:           id,
+			ID:           points.IDOf(data.Node, points.Snapshot, data.ID),
 			Namespace:    c.namespace,
 			NamespaceUID: c.present.GetUID(),
 			Claim:        cmp.Or(snapshots.ClaimOf(snapshot), described.Claim),

@@ -173,6 +173,7 @@ func TestPlanForDeletedVolume(t *testing.T) {
 	deleted := trashed("v")
 	recreated := all(deleted, bound("data", "w"))
 	retained := copied("v", "n1", points.Volume, "")
+	longID := strings.Repeat("a", 64)
 	onBoth := all(offered("x", "n1", "other"), offered("x", "n2", "other"))
 	limited := applied("limitranges", "metadata: {name: l}, spec: {limits: [{type: PersistentVolumeClaim, max: {storage: 1Mi}}]}")
 	checkPlans(t, []planCase{
@@ -197,12 +198,14 @@ func TestPlanForDeletedVolume(t *testing.T) {
 
 		{"unsigned data", all(purged("v"), offered("x", "n2", "shop")), claimTo(""), asks, "only a node says"},
 		{"data of another namespace", offered("x", "n1", "other"), claimTo("x"), "data=x@n1 replacing", "data of another claim"},
+		{"that namespace is named", offered("x", "n1", "other"), claimTo("x@n1"), "data=x@n1 replacing", "belonged to namespace other"},
 		{"two nodes have the name", onBoth, claimTo("x"), asks, "several nodes"},
 		{"the chosen node", onBoth, claimTo("x@n2"), "data=x@n2 replacing", ""},
 		{"a node without the data", offered("x", "n1", "other"), claimTo("x@n2"), refused, "no such restore point"},
 		{"the name is in use", all(bound("logs", "x"), offered("x", "n2", "other")), claimTo("x"), refused, "the name x is in use"},
 		{"a node takes the ID of a backup", all(backup("data"), offered("00000001", "n2", "shop")), claimTo("00000001"),
 			"data=1@n1 replacing", ""},
+		{"a node takes a long ID", offered(longID, "n2", "shop"), claimTo(longID), refused, "no such restore point"},
 		{"a node takes an alias", all(backup("data"), offered(points.LastBackup, "n2", "shop")), claimTo(points.LastBackup),
 			"data=1@n1 replacing", ""},
 	})

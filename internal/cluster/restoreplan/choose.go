@@ -93,7 +93,7 @@ func pointOf(c points.Copy) points.Point {
 func findVolume(p *planner) (points.Point, error) {
 	named, err := p.History.Named(p.Point)
 	// A node chooses the names of its data, so they must not pass for the ID or the alias of a point.
-	isOtherName := restic.IsSnapshotID(p.Point) || points.IsAlias(p.Point)
+	isOtherName := restic.IsSnapshotID(p.Point) || points.IsLongID(p.Point) || points.IsAlias(p.Point)
 	isSnapshot := err == nil && slices.ContainsFunc(named.Copies, func(c points.Copy) bool { return c.Form == points.Snapshot })
 	if isOtherName || isSnapshot {
 		return points.Point{}, points.ErrNoPoint

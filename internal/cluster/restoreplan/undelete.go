@@ -22,6 +22,9 @@ func planUndelete(ctx context.Context, p *planner, step *restorerecord.Step) err
 	if err != nil {
 		return err
 	}
+	if namespace, _ := data.Claim(); namespace != "" && namespace != p.Namespace {
+		p.ops.Warn("volume %s on node %s belonged to namespace %s", data.Name, data.Node, namespace)
+	}
 	if p.Node != "" && p.Node != data.Node {
 		p.ops.Warn("claim %s goes to node %s, which has its data: `wherry volume move` can move it afterwards", step.Claim, data.Node)
 	}

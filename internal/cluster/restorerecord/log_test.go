@@ -141,3 +141,12 @@ func TestRepeatedRestoreIsOnePoint(t *testing.T) {
 		}
 	}
 }
+
+func TestETagDiffersForCollidingIDs(t *testing.T) {
+	from := func(node string) Plan {
+		return Plan{Steps: []Step{{Claim: "data", Copy: points.Copy{ID: "same", Node: node}}}}
+	}
+	if tag := from("n1").ETag(); tag == from("n2").ETag() {
+		t.Errorf("the plans for the copies of two nodes both have the ETag %s", tag)
+	}
+}

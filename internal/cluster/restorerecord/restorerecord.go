@@ -136,7 +136,7 @@ func (p Plan) Returning() []Ref { return slices.Concat(p.Update, p.Unchanged) }
 func (p Plan) ETag() string {
 	hash := sha256.New()
 	for _, step := range p.Steps {
-		fmt.Fprintln(hash, step.Name(), step.Copy.ID, step.Target.Replaces)
+		fmt.Fprintln(hash, step.Name(), step.Copy.ID, step.Copy.Node, step.Copy.Form, step.Copy.Handle, step.Target.Replaces)
 	}
 	fmt.Fprintln(hash, p.NamespaceUID, p.Create, p.Update, p.Undo)
 	return hex.EncodeToString(hash.Sum(nil)[:8])

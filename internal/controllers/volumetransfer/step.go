@@ -209,7 +209,7 @@ func stepClaiming(o observation) plan {
 	default:
 		why := cmp.Or(claims.Mismatch(o.volume, o.claim), "it has another volume")
 		return givingUp("claim %[1]s exists, and cannot get this volume (%[2]s): the data are retained, and "+
-			"`wherry restore pvc/NAME --to %[3]s` gives them to a claim", o.claim.Name, why, o.volume.Name)
+			"`wherry restore pvc/NAME --to %[3]s@%[4]s` gives them to a claim", o.claim.Name, why, o.volume.Name, claims.Home(o.volume))
 	}
 }
 

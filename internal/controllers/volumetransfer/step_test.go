@@ -1,6 +1,7 @@
 package volumetransfer
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -164,5 +165,16 @@ func TestStep(t *testing.T) {
 				t.Errorf("evicted pods (-want +got):\n%s", diff)
 			}
 		})
+	}
+}
+
+func TestRemedyForRetainedDataNamesTheNode(t *testing.T) {
+	got := stepClaiming(observation{
+		volume:   claims.LocalVolume("pv", newClaim("data", "pv"), localClass, "n2"),
+		claim:    newClaim("data", "other"),
+		transfer: claims.Transfer{Kind: claims.Undelete, Claim: &corev1.PersistentVolumeClaimTemplate{}},
+	})
+	if want := "--to pv@n2`"; !strings.Contains(got.reason, want) {
+		t.Errorf("got the reason %q, want %q in it", got.reason, want)
 	}
 }

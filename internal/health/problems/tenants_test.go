@@ -125,6 +125,25 @@ func TestLyingNodeOffersNoDataToClaimsOfOthers(t *testing.T) {
 	}
 }
 
+func TestRemedySelectsOnlyTheReportingNodesData(t *testing.T) {
+	recreated := readYAML[map[string]patch]("edges.yaml")["claim has begun empty"]
+	for _, volume := range []string{"pvc-of-another-node", "last-backup"} {
+		for _, state := range []string{`"retained":true`, `"deleted":"2030-01-01T11:00:00Z"`} {
+			data := fmt.Sprintf(`{"data":[{"volume":%q,"namespace":"shop","claim":"data","bytes":9,%s}]}`, volume, state)
+			lie := patchOf(fmt.Sprintf(`{n1: {metadata: {annotations: {%s: %q}}}}`, claims.UnclaimedAnnotation, data))
+			restores := broken(t, recreated, lie).restores
+			if len(restores) == 0 {
+				t.Errorf("%s: no restore is offered", data)
+			}
+			for command, request := range restores {
+				if want := volume + "@n1"; request.Point != want || !strings.Contains(command, want) {
+					t.Errorf("%s: %q is planned with the point %q, want %q in both", data, command, request.Point, want)
+				}
+			}
+		}
+	}
+}
+
 func TestForgedEventChangesNoProblem(t *testing.T) {
 	event := func(name, source, at string) patch {
 		return patchOf(`{pod: {status: {startTime: "2030-01-01T11:00:00Z"}},

@@ -193,7 +193,7 @@ func blockedClaim(s *search, key api.Key, short *spaceShortage, isNew bool) *Fin
 	}
 	if former, found := s.unclaimed().predecessors(key)[short.node]; found && isNew {
 		f.suggest("It would begin empty. If you want that, "+otherwise+", or remove these data for good with "+f.Remedy.Inline()+
-			". To give it the data of the deleted claim with its name", undeleteData(s, former.UnclaimedData))
+			". To give it the data of the deleted claim with its name", undeleteData(s, former))
 	}
 	f.refine(cause, nodeKey(short.node))
 	return f
@@ -257,7 +257,7 @@ func noteLocalPredecessor(s *search, key api.Key, c *corev1.PersistentVolumeClai
 	}
 	f.refine(fmt.Sprintf("%s, and the trash of node %s has %s of %s", f.Cause, former.node, claims.FormatSize(former.Bytes), owner),
 		nodeKey(former.node))
-	f.suggest("If it should have these data", undeleteData(s, former.UnclaimedData))
+	f.suggest("If it should have these data", undeleteData(s, former))
 	s.add(f)
 }
 
@@ -312,9 +312,9 @@ func noteRetained(s *search, key api.Key, d unclaimedData, purge string, source 
 		f.refine(fmt.Sprintf("%s; the node says that they belonged to claim %s/%s", f.Cause, d.Namespace, d.Claim), source)
 	}
 	if s.exists(key) {
-		f.suggest(purge+". To give them to a new claim", adoptData(s, d.UnclaimedData))
+		f.suggest(purge+". To give them to a new claim", adoptData(s, d))
 	} else {
-		f.suggest(purge+". To bring the claim back", undeleteData(s, d.UnclaimedData))
+		f.suggest(purge+". To bring the claim back", undeleteData(s, d))
 	}
 	s.add(f)
 }

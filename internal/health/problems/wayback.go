@@ -77,21 +77,28 @@ func undeleteClaim(s *search, claim api.Key) *remedy.Remedy {
 	return restoreTo(s, claim, remedy.Value{})
 }
 
+// volumeOn returns VOLUME@NODE. A node chooses the names that it reports, so a bare name could select another node's data, or a point.
+func volumeOn(volume, node string) remedy.Value {
+	return remedy.Format("%s@%s", remedy.Name(volume), remedy.Machine(node))
+}
+
 // undeleteData gives data back to the claim that they had, whether or not that exists again.
-func undeleteData(s *search, d claims.UnclaimedData) *remedy.Remedy {
-	return restoreTo(s, claimKey(d.Namespace, d.Claim), remedy.Name(d.Volume))
+func undeleteData(s *search, d unclaimedData) *remedy.Remedy {
+	return restoreTo(s, claimKey(d.Namespace, d.Claim), volumeOn(d.Volume, d.node))
 }
 
 // adoptData gives data to a new claim. The user chooses its name, so the planner gets the volume's name in its place.
-func adoptData(s *search, d claims.UnclaimedData) *remedy.Remedy {
-	command := remedy.Wherry(d.Namespace, "restore CLAIM --to %s", remedy.Name(d.Volume))
-	s.restores[command.String()] = Restore{Subject: claimKey(cmp.Or(d.Namespace, corev1.NamespaceDefault), d.Volume), Point: d.Volume}
+func adoptData(s *search, d unclaimedData) *remedy.Remedy {
+	point := volumeOn(d.Volume, d.node)
+	command := remedy.Wherry(d.Namespace, "restore CLAIM --to %s", point)
+	claim := claimKey(cmp.Or(d.Namespace, corev1.NamespaceDefault), d.Volume)
+	s.restores[command.String()] = Restore{Subject: claim, Point: point.String()}
 	return command
 }
 
 // adoptChoice gives a held claim one of the copies among which a person must choose.
 func adoptChoice(s *search, claim api.Key, c claims.Choice) *remedy.Remedy {
-	return restoreTo(s, claim, remedy.Format("%s@%s", remedy.Name(c.Volume), remedy.Machine(c.Node)))
+	return restoreTo(s, claim, volumeOn(c.Volume, c.Node))
 }
 
 // cancelRestores ends the unfinished and failed restores of a namespace.
@@ -109,10 +116,9 @@ func acceptData(v *corev1.PersistentVolume) *remedy.Remedy {
 	return remedy.Wherry("", "annotate %s %s-", target(volumeKey(v.Name)), remedy.Key(claims.HoldAnnotation))
 }
 
-// purgeData removes data from the trash for good, or moves retained data to the trash. It names the node, which might otherwise
-// report the name of another node's data.
+// purgeData removes data from the trash for good, or moves retained data to the trash.
 func purgeData(d unclaimedData) *remedy.Remedy {
-	return remedy.Wherry(d.Namespace, "volume purge %s@%s", remedy.Name(d.Volume), remedy.Machine(d.node))
+	return remedy.Wherry(d.Namespace, "volume purge %s", volumeOn(d.Volume, d.node))
 }
 
 // acknowledgeTransfer ends the report of a volume's failed transfer. It names the transfer, so it hides no later failure.

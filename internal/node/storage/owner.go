@@ -61,7 +61,7 @@ func foreignVolume(name string) error {
 }
 
 var errForeignData = errors.New("the node has data of another namespace under this name, which stay as they are: " +
-	"delete the claim, or hand the data over with `wherry restore pvc/CLAIM --to VOLUME`")
+	"delete the claim, or hand the data over with `wherry restore pvc/CLAIM --to VOLUME@NODE`")
 
 // CheckOwner returns an error if the data that the node stores under the name of a volume are not that
 // volume's, or if their description cannot be read. Nothing may read, replace or describe such data on behalf of

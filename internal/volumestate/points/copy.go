@@ -190,8 +190,19 @@ func reasonOf(r Report) Reason {
 	}
 }
 
-// IDOf returns the ID of a copy on a node. It looks like the ID of a backup.
+// IDOf returns the ID of a copy on a node. It looks like the ID of a backup, and is so short that a node can find a handle for any ID.
 func IDOf(node string, form Form, handle string) string {
+	return LongIDOf(node, form, handle)[:8]
+}
+
+// LongIDOf is like IDOf, but no two copies have the same result.
+func LongIDOf(node string, form Form, handle string) string {
 	sum := sha256.Sum256([]byte(node + "/" + string(form) + "/" + handle))
-	return hex.EncodeToString(sum[:4])
+	return hex.EncodeToString(sum[:])
+}
+
+// IsLongID reports whether a name looks like a result of LongIDOf.
+func IsLongID(name string) bool {
+	sum, err := hex.DecodeString(name)
+	return err == nil && len(sum) == sha256.Size
 }
