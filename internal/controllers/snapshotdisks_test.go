@@ -16,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // snapshotDisks has the volumes and the snapshots of simulated nodes. It uses no network, so it works in fake time.
@@ -30,6 +31,8 @@ type snapshotDisks struct {
 	refusal, lostAnswer error
 	delay               time.Duration
 	deleteDelay         time.Duration
+	// revertDelays has how long a revert takes, by node.
+	revertDelays map[string]time.Duration
 	// takes counts the requests for snapshots, and calls all requests.
 	takes, calls int
 }
@@ -203,8 +206,13 @@ func (n snapshotDisk) WriteVolume(context.Context, ...grpc.CallOption) (internal
 }
 
 func (n snapshotDisk) RevertVolume(
-	_ context.Context, r *internalv1.RevertVolumeRequest, _ ...grpc.CallOption,
+	ctx context.Context, r *internalv1.RevertVolumeRequest, _ ...grpc.CallOption,
 ) (*internalv1.RevertVolumeResponse, error) {
+	var delay time.Duration
+	n.disks.locked(func() { delay = n.disks.revertDelays[n.node] })
+	if delay > 0 && !wake.Sleep(ctx, delay) {
+		return nil, ctx.Err()
+	}
 	return &internalv1.RevertVolumeResponse{}, n.call(func(d *snapshotDisks) error {
 		var v corev1.PersistentVolume
 		if err := api.FromAny(r.GetVolume(), &v); err != nil || slices.Contains(d.reverts, r.GetId()) {

@@ -2,6 +2,7 @@ package controllers_test
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -83,6 +84,46 @@ func TestRevertOnAnotherNodeFails(t *testing.T) {
 		got := claims.TransferOf(w.volumeOf("other"))
 		if got.State != claims.Failed || !strings.Contains(got.Problem, "the snapshot is on node n1") {
 			t.Errorf("the transfer is %+v, want a failure that names the snapshot's node", got)
+		}
+	})
+}
+
+func TestRevertsOnASilentNodeDelayNoOtherNode(t *testing.T) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
+		const silence = 5 * time.Minute
+		w.take("first", "")
+		w.fill("v2")
+		w.delete("pods", "default", "db")
+		var stuck []string
+		for i := range 17 { // more than the controller has workers
+			name := fmt.Sprint("stuck", i)
+			w.claim(name, "")
+			w.userOn(name, name, "n2")
+			w.delete("pods", "default", name)
+			stuck = append(stuck, name)
+		}
+		w.disks.locked(func() {
+			w.disks.snapshots["n2/snapshot-1"] = "old"
+			w.disks.revertDelays = map[string]time.Duration{"n2": silence}
+		})
+		w.provide("remote", "n2/snapshot-1")
+		pass(aWhile)
+		for _, name := range stuck {
+			must(w.admin.Update(t.Context(), must(snapshots.BeginRevert(w.volumeOf(name), w.data("remote")))))
+		}
+		pass(time.Second)
+
+		w.revert("first")
+		w.restore("copy", "first")
+		w.userOn("reader", "copy", "n1")
+		pass(aWhile)
+		w.wantData("data", "v1")
+		w.wantData("copy", "v1")
+
+		w.disks.locked(func() { w.disks.revertDelays = nil })
+		pass(silence)
+		for _, name := range stuck {
+			w.wantData(name, "old")
 		}
 	})
 }

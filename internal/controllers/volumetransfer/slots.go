@@ -5,11 +5,13 @@ import (
 	"sync"
 )
 
-// nodePair has the nodes of a copy, which may be the same.
+// nodePair has the nodes of a copy, which may be the same. A revert has its node as both.
 type nodePair struct{ from, to string }
 
-// slots limits the running copies, in the cluster and for each node.
+// slots limits the running copies or reverts, in the cluster and for each node.
 type slots struct {
+	limit, nodeLimit int
+
 	mu      sync.Mutex
 	running []nodePair
 }
@@ -18,7 +20,7 @@ type slots struct {
 func (s *slots) acquire(p nodePair) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.running) >= maxCopies || s.countLocked(p.from) >= maxNodeCopies || s.countLocked(p.to) >= maxNodeCopies {
+	if len(s.running) >= s.limit || s.countLocked(p.from) >= s.nodeLimit || s.countLocked(p.to) >= s.nodeLimit {
 		return false
 	}
 	s.running = append(s.running, p)

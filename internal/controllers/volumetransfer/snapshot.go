@@ -64,6 +64,12 @@ func (c *controller) revert(ctx context.Context, s *store.Snapshot, o observatio
 	if home := claims.Home(o.volume); home != data.Node {
 		return finalError{fmt.Errorf("the snapshot is on node %s, but the volume is on node %s", data.Node, home)}
 	}
+	nodes := nodePair{data.Node, data.Node}
+	acquired := c.reverts.acquire(nodes)
+	if !acquired {
+		return errWaiting
+	}
+	defer c.reverts.release(nodes)
 	err = c.whileWanted(ctx, o.volume, func(ctx context.Context) error {
 		return c.node(data.Node).Revert(ctx, o.volume, data.ID, o.transfer.ID)
 	})

@@ -43,11 +43,14 @@ const (
 )
 
 const (
-	// workers is larger than maxCopies, so that long copies do not hold up the other steps.
-	workers   = 8
+	// workers exceeds the slots, so that long copies and reverts do not hold up the other steps.
+	workers   = maxCopies + maxReverts + 5
 	maxCopies = 3
 	// maxNodeCopies limits the copies from or to one node, so that a node that does not answer leaves a slot to other nodes.
 	maxNodeCopies = maxCopies - 1
+	// Reverts have their own slots, so that the stopped pods of a rollback do not wait for copies.
+	maxReverts     = 8
+	maxNodeReverts = maxReverts / 2
 	// copyTimeout limits one attempt to copy a volume.
 	copyTimeout = 24 * time.Hour
 	// pollInterval is how often a step that waits is looked at again.
@@ -64,12 +67,13 @@ type Writer interface {
 }
 
 type controller struct {
-	source store.Reader
-	write  Writer
-	events reconcile.Recorder
-	node   func(name string) disk
-	copies slots
-	notes  notes
+	source  store.Reader
+	write   Writer
+	events  reconcile.Recorder
+	node    func(name string) disk
+	copies  slots
+	reverts slots
+	notes   notes
 }
 
 // New returns the controller.
@@ -88,10 +92,12 @@ func newController(
 	source store.Reader, w Writer, events reconcile.Recorder, node func(string) disk,
 ) *controller {
 	return &controller{
-		source: source,
-		write:  w,
-		events: events,
-		node:   node,
+		source:  source,
+		write:   w,
+		events:  events,
+		node:    node,
+		copies:  slots{limit: maxCopies, nodeLimit: maxNodeCopies},
+		reverts: slots{limit: maxReverts, nodeLimit: maxNodeReverts},
 	}
 }
 
