@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"path"
 	"path/filepath"
 	"time"
@@ -30,31 +29,30 @@ func (s Source) Name() string {
 }
 
 // Pack writes the source as a tar archive. Hard links become separate files.
-func (s Source) Pack(archive, warnings io.Writer) error {
+func (s Source) Pack(archive, warnings io.Writer) (err error) {
 	top := s.Path
-	info, err := os.Lstat(top)
-	if err != nil {
-		return err
-	}
-	if s.FollowLink || info.IsDir() {
+	if s.FollowLink {
 		if top, err = filepath.EvalSymlinks(top); err != nil {
 			return err
 		}
 	}
 	w := tar.NewWriter(archive)
-	err = filepath.Walk(top, func(file string, info fs.FileInfo, err error) error {
-		if err != nil {
-			return err
+	err = Walk(top, func(e Entry) error {
+		name := path.Join(s.Name(), e.Name)
+		switch mode := e.Info.Mode(); {
+		case mode.IsRegular():
+			return packFile(w, name, e)
+		case mode.Type() == fs.ModeDir:
+			return writeHeader(w, name+"/", e.Info, "")
+		case mode.Type() == fs.ModeSymlink:
+			link, err := e.readLink()
+			if err != nil {
+				return err
+			}
+			return writeHeader(w, name, e.Info, link)
 		}
-		if info.Mode().Type()&^(fs.ModeDir|fs.ModeSymlink) != 0 {
-			warnOfSpecialFile(warnings, file)
-			return nil
-		}
-		below, err := filepath.Rel(top, file)
-		if err != nil {
-			return err
-		}
-		return packFile(w, file, path.Join(s.Name(), filepath.ToSlash(below)), info)
+		warnOfSpecialFile(warnings, e.fullPath())
+		return nil
 	})
 	if err != nil {
 		return err
@@ -62,34 +60,28 @@ func (s Source) Pack(archive, warnings io.Writer) error {
 	return w.Close()
 }
 
-func packFile(w *tar.Writer, file, name string, info fs.FileInfo) error {
-	h, err := tar.FileInfoHeader(info, "")
+func writeHeader(w *tar.Writer, name string, info fs.FileInfo, link string) error {
+	h, err := tar.FileInfoHeader(info, link)
 	if err != nil {
 		return err
 	}
 	h.Name = name
 	h.ModTime = h.ModTime.Truncate(time.Second) // the writer would round it, also into the future
-	switch h.Typeflag {
-	case tar.TypeDir:
-		h.Name += "/"
-		return w.WriteHeader(h)
-	case tar.TypeSymlink:
-		if h.Linkname, err = os.Readlink(file); err != nil {
-			return err
-		}
-		return w.WriteHeader(h)
-	}
-	f, err := os.Open(file)
+	return w.WriteHeader(h)
+}
+
+func packFile(w *tar.Writer, name string, e Entry) error {
+	f, info, err := e.Open()
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if err := w.WriteHeader(h); err != nil {
+	if err := writeHeader(w, name, info, ""); err != nil {
 		return err
 	}
-	_, err = io.CopyN(w, f, h.Size)
+	_, err = io.CopyN(w, f, info.Size())
 	if errors.Is(err, io.EOF) {
-		return fmt.Errorf("%s has shrunk while it was read; copy it again", file)
+		return fmt.Errorf("%s has shrunk while it was read; copy it again", e.fullPath())
 	}
 	return err
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/wherry-project/wherry/internal/base/filecopy"
 )
 
 // Kind is the type of a local path.
@@ -139,19 +141,19 @@ func readDirectory(dir string) (files []File, small bool) {
 	room := maxBytes
 	entries := 0
 	tooMuch := errors.New("not small")
-	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
+	err := filecopy.Walk(dir, func(e filecopy.Entry) error {
 		entries++
 		switch {
-		case err != nil:
-			return err
-		case entries > maxEntries || strings.HasPrefix(name, ".."): // a Secret's volume reserves such names
+		case entries > maxEntries || strings.HasPrefix(e.Name, ".."): // a Secret's volume reserves such names
 			return tooMuch
-		case d.IsDir():
+		case !fs.ValidPath(e.Name): // not UTF-8
+			return tooMuch
+		case e.Info.IsDir():
 			return nil
-		case !d.Type().IsRegular():
+		case e.Name == ".": // the directory was replaced
 			return tooMuch
 		}
-		file, ok := readFile(filepath.Join(dir, name), name, room)
+		file, ok := readEntry(e, e.Name, room)
 		if !ok {
 			return tooMuch
 		}
@@ -165,17 +167,28 @@ func readDirectory(dir string) (files []File, small bool) {
 	return slices.Clip(files), true
 }
 
-// readFile reports whether a file can be read, and has at most limit bytes.
-func readFile(path, name string, limit int) (File, bool) {
-	f, err := os.Open(path)
+// readFile is readEntry for a path.
+func readFile(path, name string, limit int) (file File, ok bool) {
+	err := filecopy.Walk(path, func(e filecopy.Entry) error {
+		file, ok = readEntry(e, name, limit)
+		if !ok {
+			return fs.ErrInvalid
+		}
+		return nil
+	})
+	return file, err == nil
+}
+
+// readEntry reports whether an entry is a regular file that can be read, and has at most limit bytes.
+func readEntry(e filecopy.Entry, name string, limit int) (File, bool) {
+	if !e.Info.Mode().IsRegular() || e.Info.Size() > int64(limit) {
+		return File{}, false
+	}
+	f, info, err := e.Open()
 	if err != nil {
 		return File{}, false
 	}
 	defer f.Close()
-	info, err := f.Stat()
-	if err != nil || info.Size() > int64(limit) {
-		return File{}, false
-	}
 	data, err := io.ReadAll(io.LimitReader(f, int64(limit)+1))
 	return File{Name: name, Data: data, Executable: info.Mode()&0o100 != 0}, err == nil && len(data) <= limit
 }
