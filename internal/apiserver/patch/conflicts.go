@@ -15,8 +15,8 @@ const (
 	pathElementBytes = 32
 )
 
-// checkOwners applies maxConflictBytes to the fields with which an apply by manager can conflict.
-func checkOwners(owners []metav1.ManagedFieldsEntry, manager, subresource string) error {
+// checkConflictSize applies maxConflictBytes to the fields with which an apply by manager can conflict.
+func checkConflictSize(owners []metav1.ManagedFieldsEntry, manager, subresource string) error {
 	var total int64
 	for _, e := range owners {
 		own := e.Manager == manager && e.Subresource == subresource && e.Operation == metav1.ManagedFieldsOperationApply

@@ -105,7 +105,7 @@ func (f *Fields) Apply(k *api.Kind, live api.Object, patch []byte, manager, subr
 	}
 	owners := readableOwners(live)
 	if !force {
-		if err := checkOwners(owners, manager, subresource); err != nil {
+		if err := checkConflictSize(owners, manager, subresource); err != nil {
 			return nil, err
 		}
 	}
