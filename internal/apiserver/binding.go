@@ -124,7 +124,7 @@ func bound(old api.Object, b *corev1.Binding) (*corev1.Pod, error) {
 	for key, v := range b.Annotations {
 		metav1.SetMetaDataAnnotation(&pod.ObjectMeta, key, v)
 	}
-	if errs := podspec.ValidateOptionsUpdate(pod.Annotations, old.GetAnnotations()); len(errs) > 0 {
+	if errs := podspec.ValidateAnnotationsUpdate(pod.Annotations, old.GetAnnotations()); len(errs) > 0 {
 		return nil, apierr.Invalid("Binding", pod.Name, errs)
 	}
 	for key, v := range b.Labels {

@@ -503,6 +503,19 @@ func TestBinding(t *testing.T) {
 	})
 }
 
+func TestBindingAddsNoFixedAnnotation(t *testing.T) {
+	for _, key := range []string{corev1.DeprecatedAppArmorBetaContainerAnnotationKeyPrefix + "a", corev1.MirrorPodAnnotationKey} {
+		c := local(t)
+		c.must(c.create("pods", "demo", aPod))
+		binding := &corev1.Binding{
+			ObjectMeta: metav1.ObjectMeta{Name: "p", Annotations: map[string]string{key: "unconfined"}},
+			Target:     corev1.ObjectReference{Name: "n1"},
+		}
+		_, err := c.api.Create(t.Context(), admin, c.at("pods", "demo", "p", "binding"), binding, api.WriteOptions{})
+		refusesField(t, err, "metadata.annotations["+key+"]")
+	}
+}
+
 func TestLeaseNeedsARevision(t *testing.T) {
 	both(t, func(t *testing.T, c *cluster) {
 		l := c.must(c.create("leases.coordination.k8s.io", "demo",

@@ -203,3 +203,37 @@ func profileAnnotation(kind string, file *string) string {
 	return map[string]string{"Unconfined": "unconfined", "RuntimeDefault": "runtime/default",
 		"Localhost": "localhost/" + ptr.Deref(file, "")}[kind]
 }
+
+// ValidateAnnotationsUpdate refuses changes to the annotations that are fixed once a pod exists. Every request that can change a
+// pod's annotations needs it: an update, a status update and a binding.
+func ValidateAnnotationsUpdate(is, was map[string]string) field.ErrorList {
+	return slices.Concat(validateMirrorUpdate(is, was), validateAppArmorUpdate(is, was), ValidateOptionsUpdate(is, was))
+}
+
+// validateMirrorUpdate keeps a pod from becoming a mirror pod, or from ceasing to be one.
+func validateMirrorUpdate(annotations, old map[string]string) field.ErrorList {
+	const key = corev1.MirrorPodAnnotationKey
+	is, has := annotations[key]
+	if was, had := old[key]; is == was && has == had {
+		return nil
+	}
+	return field.ErrorList{field.Forbidden(field.NewPath("metadata", "annotations").Key(key), "may not be added, changed or removed")}
+}
+
+// validateAppArmorUpdate keeps the annotations that name AppArmor profiles as they are: Pod Security does not check such updates.
+func validateAppArmorUpdate(is, was map[string]string) (errs field.ErrorList) {
+	path := field.NewPath("metadata", "annotations")
+	for key, before := range was {
+		now, ok := is[key]
+		unchanged := ok && now == before
+		if strings.HasPrefix(key, appArmorPrefix) && !unchanged {
+			errs = append(errs, field.Forbidden(path.Key(key), "may not remove or update AppArmor annotations"))
+		}
+	}
+	for key := range is {
+		if _, ok := was[key]; strings.HasPrefix(key, appArmorPrefix) && !ok {
+			errs = append(errs, field.Forbidden(path.Key(key), "may not add AppArmor annotations"))
+		}
+	}
+	return errs
+}

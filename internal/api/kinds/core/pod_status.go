@@ -17,10 +17,9 @@ import (
 
 func validatePodStatus(p, old *corev1.Pod) field.ErrorList {
 	path := field.NewPath("status")
-	errs := slices.Concat(validateMirror(p, old), api.NotNegative(path.Child("observedGeneration"), p.Status.ObservedGeneration),
+	errs := slices.Concat(api.NotNegative(path.Child("observedGeneration"), p.Status.ObservedGeneration),
 		podspec.ValidateAnnotations(p.Annotations, &p.Spec, field.NewPath("metadata", "annotations")),
-		validateAppArmorUpdate(p.Annotations, old.Annotations),
-		podspec.ValidateOptionsUpdate(p.Annotations, old.Annotations),
+		podspec.ValidateAnnotationsUpdate(p.Annotations, old.Annotations),
 		validation.ValidateImmutableField(p.Status.QOSClass, old.Status.QOSClass, path.Child("qosClass")))
 	if n := p.Status.NominatedNodeName; n != "" {
 		errs = append(errs, api.Invalid(path.Child("nominatedNodeName"), n, validation.NameIsDNSSubdomain(n, false))...)

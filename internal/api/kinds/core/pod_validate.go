@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -52,31 +51,10 @@ func validatePodUpdate(p, old *corev1.Pod) field.ErrorList {
 	}
 	errs = append(errs, validateAddedTolerations(p.Spec.Tolerations, old.Spec.Tolerations, path.Child("tolerations"))...)
 	errs = append(errs, validateOpenedGates(p.Spec.SchedulingGates, old.Spec.SchedulingGates, path.Child("schedulingGates"))...)
-	errs = append(errs, validateMirror(p, old)...)
-	errs = append(errs, validateAppArmorUpdate(p.Annotations, old.Annotations)...)
-	errs = append(errs, podspec.ValidateOptionsUpdate(p.Annotations, old.Annotations)...)
+	errs = append(errs, podspec.ValidateAnnotationsUpdate(p.Annotations, old.Annotations)...)
 	munged := mungePodSpec(&p.Spec, &old.Spec)
 	if !equality.Semantic.DeepEqual(*munged, old.Spec) {
 		errs = append(errs, field.Forbidden(path, fmt.Sprintf("%s\n%v", mayChange, diff.Diff(*munged, old.Spec))))
-	}
-	return errs
-}
-
-// validateAppArmorUpdate keeps the annotations that name AppArmor profiles as they are: Pod Security does not check such updates.
-func validateAppArmorUpdate(is, was map[string]string) (errs field.ErrorList) {
-	const prefix = corev1.DeprecatedAppArmorBetaContainerAnnotationKeyPrefix
-	path := field.NewPath("metadata", "annotations")
-	for key, before := range was {
-		now, ok := is[key]
-		unchanged := ok && now == before
-		if strings.HasPrefix(key, prefix) && !unchanged {
-			errs = append(errs, field.Forbidden(path.Key(key), "may not remove or update AppArmor annotations"))
-		}
-	}
-	for key := range is {
-		if _, ok := was[key]; strings.HasPrefix(key, prefix) && !ok {
-			errs = append(errs, field.Forbidden(path.Key(key), "may not add AppArmor annotations"))
-		}
 	}
 	return errs
 }
@@ -199,14 +177,4 @@ func emptyTerm(t corev1.NodeSelectorTerm) bool {
 // hasAll reports whether list starts with all elements of first.
 func hasAll(list, first []corev1.NodeSelectorRequirement) bool {
 	return len(list) >= len(first) && equality.Semantic.DeepEqual(list[:len(first)], first)
-}
-
-// validateMirror keeps a pod from becoming a mirror pod, or from ceasing to be one.
-func validateMirror(p, old *corev1.Pod) field.ErrorList {
-	const key = corev1.MirrorPodAnnotationKey
-	is, has := p.Annotations[key]
-	if was, had := old.Annotations[key]; is == was && has == had {
-		return nil
-	}
-	return field.ErrorList{field.Forbidden(field.NewPath("metadata", "annotations").Key(key), "may not be added, changed or removed")}
 }
