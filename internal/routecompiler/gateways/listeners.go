@@ -197,7 +197,7 @@ func (g *Resolved) newPorts(list []gatewayv1.Listener) int {
 // declare reads the listeners of a parent. If the parent is in the Gateway's namespace, it adds them to Resolved.Declared.
 func (m *Model) declare(p *parent, list []gatewayv1.Listener) (out []*Listener) {
 	g := p.gateway
-	required := Requirements(p.object)
+	required := p.requirements()
 	for i := range list {
 		l := m.listener(p, &list[i])
 		l.Required = required[l.Name].Required

@@ -40,8 +40,8 @@ func (r Requirement) condition(policy string) routes.Fault {
 		"another implementation's policy has protected it, so nothing is served without authentication or an allow list")
 }
 
-// Requirements returns the requirements in a stored status, by the names of listeners. That of a route has the key "". Nothing
-// else in a status affects what is served.
+// Requirements returns the requirements in a stored status, by the names of listeners. That of a route has the key "". No
+// other change of a status affects what is served.
 func Requirements(obj *api.Dynamic) map[string]Requirement {
 	required := map[string]Requirement{}
 	status := obj.Content["status"]
@@ -54,6 +54,35 @@ func Requirements(obj *api.Dynamic) map[string]Requirement {
 		}
 	}
 	return required
+}
+
+// requirements returns the stored requirements of the parent's listeners. A listener that the status does not list, such as a new or
+// renamed one, inherits the requirement from a policy for the whole Gateway, since that policy would have protected it too.
+func (p *parent) requirements() map[string]Requirement {
+	required := Requirements(p.object)
+	recorded := member[[]any](p.object.Content["status"], "listeners")
+	unrecorded := slices.DeleteFunc(ListenerNames(p.object), func(name string) bool {
+		return slices.ContainsFunc(recorded, func(entry any) bool { return member[string](entry, "name") == name })
+	})
+	if len(unrecorded) == 0 {
+		return required
+	}
+	if anyGatewayWide(required) || anyGatewayWide(Requirements(p.gateway.Object)) {
+		for _, name := range unrecorded {
+			required[name] = Requirement{Required: true}
+		}
+	}
+	return required
+}
+
+// anyGatewayWide reports whether one of the requirements comes from a policy for the whole Gateway.
+func anyGatewayWide(required map[string]Requirement) bool {
+	for _, r := range required {
+		if !r.Specific {
+			return true
+		}
+	}
+	return false
 }
 
 // IdleListeners returns the entries of status.listeners for a Gateway or a ListenerSet whose listeners are not read. They have only
@@ -82,7 +111,7 @@ func (m *Model) idleListeners(p *parent) []gatewayv1.ListenerStatus {
 	if len(p.listeners) > 0 {
 		return nil
 	}
-	required := Requirements(p.object)
+	required := p.requirements()
 	for _, name := range ListenerNames(p.object) {
 		if policy, specific := m.protectionOf(p, name); policy != "" {
 			required[name] = Requirement{Required: true, Specific: specific || required[name].Specific}

@@ -173,8 +173,10 @@ func (l *listener) host(name string) *listenerHost {
 func (b *gatewayBuilder) addListenerRoute(r *route, shared *routing.Route) {
 	candidates := b.translate(r, shared)
 	var protected, unprotected bool
+	lacksPlace := r.LacksListener
 	for _, p := range r.places {
 		if !b.owners.servable(r, p) {
+			lacksPlace = true
 			if p.listener.Guest {
 				b.problems.outage(r.ingress, ReasonHost, "host %s is not served: %s", p.host, b.owners.withheld(p.listener, p.host))
 			}
@@ -186,6 +188,10 @@ func (b *gatewayBuilder) addListenerRoute(r *route, shared *routing.Route) {
 			protected = protected || hasProtection(c.Route)
 			unprotected = unprotected || !hasProtection(c.Route)
 		}
+	}
+	// A place that is missing now may return without a guard, so only the route's own protection counts for it.
+	if lacksPlace && slices.ContainsFunc(candidates, func(c candidate) bool { return !hasProtection(c.Route) }) {
+		unprotected = true
 	}
 	r.Replaced = protected && !unprotected
 	for _, parent := range r.Parents {
