@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
@@ -15,7 +16,7 @@ import (
 )
 
 // importFiles is `wherry volume import` for a claim of a Compose project. A file goes into the claim's root.
-func (c *composeCommands) importFiles(ctx context.Context, claim *corev1.PersistentVolumeClaim, node, path string) error {
+func (c *composeCommands) importFiles(ctx context.Context, claim *corev1.PersistentVolumeClaim, node, path string, source *os.File) error {
 	text, err := json.Marshal(claim)
 	if err != nil {
 		return err
@@ -32,27 +33,25 @@ func (c *composeCommands) importFiles(ctx context.Context, claim *corev1.Persist
 		_, err := upload(ctx, wherryv1.NewVolumesClient(conn), r, p.reading(archive))
 		return err
 	}
-	info, err := os.Stat(path)
+	info, err := source.Stat()
 	if err != nil {
 		return err
 	}
 	if info.IsDir() {
-		return (&volumeCommands{session: c.session}).readArchive(ctx, path, send)
+		if runtime.GOOS != "linux" {
+			return archiveDirectory(ctx, source.Name(), send)
+		}
+		return archiveDirectory(ctx, "/proc/self/fd/3", send, source)
 	}
 	from, to := io.Pipe()
 	var writing sync.WaitGroup
-	writing.Go(func() { to.CloseWithError(archiveFile(to, path)) })
+	writing.Go(func() { to.CloseWithError(archiveFile(to, source, filepath.Base(path))) })
 	defer writing.Wait()
 	defer from.Close()
 	return send(from)
 }
 
-func archiveFile(to io.Writer, path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
+func archiveFile(to io.Writer, f *os.File, name string) error {
 	info, err := f.Stat()
 	if err != nil {
 		return err
@@ -61,7 +60,7 @@ func archiveFile(to io.Writer, path string) error {
 	if err != nil {
 		return err
 	}
-	header.Name = "./" + filepath.Base(path)
+	header.Name = "./" + name
 	w := tar.NewWriter(to)
 	if err := w.WriteHeader(header); err != nil {
 		return err

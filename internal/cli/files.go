@@ -107,17 +107,7 @@ func upload(
 func (c *volumeCommands) readArchive(ctx context.Context, source string, send func(io.Reader) error) error {
 	in := c.In
 	if info, err := os.Stat(source); source != "-" && err == nil && info.IsDir() {
-		from, to := io.Pipe()
-		var failed error
-		var running sync.WaitGroup
-		running.Go(func() {
-			failed = runTar(ctx, nil, to, volumedata.TarArgs("--create", source, "."))
-			to.CloseWithError(failed)
-		})
-		err := send(from)
-		from.Close()
-		running.Wait()
-		return cmp.Or(err, failed)
+		return archiveDirectory(ctx, source, send)
 	} else if source != "-" {
 		f, err := os.Open(source)
 		if err != nil {
@@ -140,6 +130,21 @@ func (c *volumeCommands) readArchive(ctx context.Context, source string, send fu
 			"through their program", source)
 	}
 	return send(r)
+}
+
+// archiveDirectory passes a directory to send, as a tar archive. The files are for runTar.
+func archiveDirectory(ctx context.Context, dir string, send func(io.Reader) error, files ...*os.File) error {
+	from, to := io.Pipe()
+	var failed error
+	var running sync.WaitGroup
+	running.Go(func() {
+		failed = runTar(ctx, nil, to, volumedata.TarArgs("--create", dir, "."), files...)
+		to.CloseWithError(failed)
+	})
+	err := send(from)
+	from.Close()
+	running.Wait()
+	return cmp.Or(err, failed)
 }
 
 // runTar runs GNU tar, which gets the files as its descriptors from 3 on.

@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
@@ -15,9 +16,11 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/filter"
+	"github.com/wherry-project/wherry/internal/cli/compose/project"
 )
 
 // access is something beyond its container that a service can reach.
@@ -76,7 +79,7 @@ const everyService = "all services"
 
 // settings returns the foreign files that the loader has read, unless they are granted.
 func (p *accessPlan) settings() []access {
-	return filter.Slice(p.outside(everyService, "the settings in", p.file.Inputs), p.needsConsent)
+	return filter.Slice(p.outside(everyService, "the settings in", p.file.Inputs, p.file.InputLocations), p.needsConsent)
 }
 
 func (p *accessPlan) show(ctx context.Context, all []access, ask bool) error {
@@ -143,6 +146,7 @@ func (p *accessPlan) allAccess(pending []need) ([]access, error) {
 	for _, w := range p.changes.wanted { // a symbolic link can appear while the template stays the same
 		all = append(all, filter.Slice(p.accessOf(w), p.needsConsent)...)
 	}
+	all = append(all, filter.Slice(p.redirectable(), p.needsConsent)...)
 	for _, n := range filter.Slice(pending, func(n need) bool { return n.build }) {
 		all = append(all, p.buildAccess(n)...)
 	}
@@ -155,19 +159,14 @@ func (p *accessPlan) accessOf(w *workload) []access {
 	var options map[string]podspec.Options
 	_ = json.Unmarshal([]byte(w.template.Annotations[podspec.ContainerOptions]), &options) // it may be missing; the API validates it
 	for _, c := range containers(spec) {
-		name := w.Services[0].Name // also for its hooks
-		for _, s := range w.Services {
-			if s.Container == c.Name {
-				name = s.Name
-			}
-		}
+		name := serviceOfContainer(w.Services, c.Name)
 		for _, text := range privileges(spec, c, options[c.Name]) {
 			all = append(all, access{service: name, text: text})
 		}
 		for _, m := range c.VolumeMounts {
 			for _, v := range spec.Volumes {
 				if v.Name == m.Name && v.HostPath != nil {
-					all = append(all, p.hostPathAccess(name, v.HostPath.Path, m))
+					all = append(all, p.hostPathAccess(name, v.HostPath.Path, m.ReadOnly))
 				}
 				if v.Name == m.Name && v.NFS != nil {
 					all = append(all, access{service: name, text: fmt.Sprintf("NFS export %q", v.NFS.Server+":"+v.NFS.Path)})
@@ -215,20 +214,20 @@ func privileges(spec *corev1.PodSpec, c corev1.Container, options podspec.Option
 	return texts
 }
 
-func (p *accessPlan) hostPathAccess(service, path string, m corev1.VolumeMount) access {
+func (p *accessPlan) hostPathAccess(service, path string, readOnly bool) access {
 	a := access{service: service, text: fmt.Sprintf("host path %q", path)}
 	if p.site.local {
-		a = p.localAccess(service, "host path", path)
+		a = p.localAccess(service, "host path", path, project.Locate(path))
 	}
-	if a.harmless && hasLink(path, p.file.Home) { // the node follows it later, and has another /proc/self
+	if a.harmless && project.HasLink(path, p.file.Home) { // the node follows it later, and has another /proc/self
 		a.harmless = false
 		a.text += ", through a symbolic link"
 	}
 	isTimeZone := path == "/etc/localtime" || path == "/etc/timezone"
-	if isTimeZone && m.ReadOnly {
+	if isTimeZone && readOnly {
 		a.harmless = true
 	}
-	if m.ReadOnly {
+	if readOnly {
 		a.text += ", read-only"
 	} else {
 		a.text += ", writable"
@@ -243,7 +242,7 @@ func (p *accessPlan) hostPathAccess(service, path string, m corev1.VolumeMount) 
 // writerAbove returns a service that can write to a parent of a host path, or "". Such a service could replace a part of the path by
 // a symbolic link, and so redirect the mount. A service that mounts / does not count, because it can reach every file already.
 func (p *accessPlan) writerAbove(path string) string {
-	all := slices.Clone(p.record.Mounts)
+	all := slices.Concat(p.record.Mounts, p.retainedMounts(), p.oneOffMounts())
 	for _, m := range p.services.full.Mounts {
 		all = append(all, mount{Service: m.Service, ReadOnly: m.ReadOnly, HostPath: m.HostPath})
 	}
@@ -258,4 +257,66 @@ func (p *accessPlan) writerAbove(path string) string {
 		return ""
 	}
 	return slices.Min(writers)
+}
+
+// redirectable returns the host paths that a link can redirect, in the pods that this command leaves as they are. The node resolves
+// a path again whenever it starts a container.
+func (p *accessPlan) redirectable() []access {
+	mounts := p.retainedMounts()
+	for _, m := range p.oneOffMounts() {
+		m.Service += " (run)" // consent to a path of `run -v` must not let the file mount that path later
+		mounts = append(mounts, m)
+	}
+	var all []access
+	for _, m := range mounts {
+		linked := p.site.local && project.HasLink(m.HostPath, p.file.Home)
+		if linked || p.writerAbove(m.HostPath) != "" {
+			all = append(all, p.hostPathAccess(m.Service, m.HostPath, m.ReadOnly))
+		}
+	}
+	return all
+}
+
+// retainedMounts returns the host paths of the retained workloads. Stopped workloads count, because `start` asks nothing.
+func (p *accessPlan) retainedMounts() []mount {
+	var all []mount
+	for _, w := range p.changes.retained {
+		all = append(all, hostMounts(&w.template.Spec, w.Services)...)
+	}
+	return all
+}
+
+// oneOffMounts returns the host paths of the one-off pods that have not ended. The record lacks those of `run -v`.
+func (p *accessPlan) oneOffMounts() []mount {
+	var all []mount
+	for _, pod := range p.pods {
+		if p.scope.isOneOff(pod) && !podstate.Done(pod) {
+			all = append(all, hostMounts(&pod.Spec, []service{{Name: cmp.Or(pod.Annotations[runAnnotation], pod.Name)}})...)
+		}
+	}
+	return all
+}
+
+func hostMounts(spec *corev1.PodSpec, services []service) []mount {
+	var all []mount
+	for _, c := range containers(spec) {
+		for _, m := range c.VolumeMounts {
+			for _, v := range spec.Volumes {
+				if v.Name == m.Name && v.HostPath != nil {
+					all = append(all, mount{Service: serviceOfContainer(services, c.Name), ReadOnly: m.ReadOnly, HostPath: v.HostPath.Path})
+				}
+			}
+		}
+	}
+	return all
+}
+
+// serviceOfContainer returns the name of the service that runs in a container. Hooks count as the first service.
+func serviceOfContainer(services []service, name string) string {
+	for _, s := range services {
+		if s.Container == name {
+			return s.Name
+		}
+	}
+	return services[0].Name
 }

@@ -248,3 +248,41 @@ func TestPullGetsNoGrantsOfAnotherDirectory(t *testing.T) {
 	w.dir = t.TempDir()
 	w.refused(w.project().Pull(t.Context(), w.load(file), PullOptions{}), "the answer was not yes")
 }
+
+func TestWriterAboveARetainedServiceNeedsConsent(t *testing.T) {
+	t.Parallel()
+	const app = "app: {image: app, restart: always, volumes: [./d/x:/x]}"
+	const setup = "setup: {image: app, volumes: [./d:/d]}"
+	w := newFixture(t)
+	w.decline()
+	w.up("services: {"+app+"}", UpOptions{})
+	o := RunOptions{Service: "setup"}
+	o.Origin.Directory = w.dir
+	_, _, err := w.project().planRun(t.Context(), w.load("services: {"+app+", "+setup+"}"), o)
+	w.refused(err, "the answer was not yes")
+	w.printed("which service setup can replace")
+
+	const withOrphan = "services: {" + setup + "}"
+	w.refused(w.tryUp(withOrphan, UpOptions{}), "the answer was not yes")
+	w.up(withOrphan, UpOptions{Yes: true})
+	w.up(withOrphan, UpOptions{}) // the consent is recorded
+}
+
+func TestMountsOfOneOffPodsCount(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ name, run, up, want string }{
+		{"as the writer", "/d", "./d/x", "which service tool can replace"},
+		{"as the victim", "/d/x", "./d", "which service db can replace"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			w := newFixture(t)
+			w.decline()
+			o := RunOptions{Service: "tool", Volumes: []string{w.dir + c.run + ":/v"}}
+			_, err := w.project().Run(t.Context(), w.load("services: {tool: {image: app}}"), o)
+			w.must(err)
+			w.refused(w.tryUp(database(c.up+":/v"), UpOptions{}), "the answer was not yes")
+			w.printed(c.want)
+		})
+	}
+}

@@ -99,7 +99,7 @@ func (b *backupPlan) examine(path string) coverage {
 	switch info, err := os.Stat(path); {
 	case err == nil && !info.IsDir():
 		return singleFile
-	case hasLink(path, ""):
+	case project.HasLink(path, ""):
 		return behindLink
 	case path != home && project.Within(path, home):
 		return belowProject
@@ -269,7 +269,7 @@ func (b *backupPlan) omission(path string) string {
 	word := translate.ShellLine(path)
 	switch c := b.paths[path]; {
 	case c == behindLink && b.site.local:
-		return fmt.Sprintf("%s, because %s: mount it as %s, and pass that to --backup", text, c.obstacle(), resolve(path))
+		return fmt.Sprintf("%s, because %s: mount it as %s, and pass that to --backup", text, c.obstacle(), project.FollowLinks(path))
 	case c.obstacle() != "":
 		return fmt.Sprintf("%s, because %s: on the node, `--copy %s` turns a bind mount into a claim", text, c.obstacle(), word)
 	default:

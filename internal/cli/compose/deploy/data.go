@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -28,10 +29,20 @@ type fill struct {
 	claim *corev1.PersistentVolumeClaim
 	// path is the local directory or file with its data. Without it, the claim is empty or has a dataSource.
 	path string
+	// location is where path led when the user was asked.
+	location project.Location
 	// bind means that path is the source of a bind mount, which the file still names.
 	bind bool
 	// own means that path is Docker's volume of this very project.
 	own bool
+}
+
+// open opens the data to whose copy the user has agreed.
+func (f fill) open() (*os.File, error) {
+	if f.location.Unknown { // the question has named no place
+		return os.Open(f.path)
+	}
+	return project.OpenResolved(f.location.Resolved)
 }
 
 // decision is what the flags say about data that could be left behind.
@@ -213,6 +224,7 @@ func (p *dataPlan) addEmpty(c translate.Claim) {
 }
 
 func (p *dataPlan) addImport(c translate.Claim, f fill) {
+	f.location = project.Locate(f.path)
 	bytes, err := measure(f.path)
 	if err != nil {
 		p.found.refuse("the data for claim %s cannot be read: %v; use sudo, or fill the claim with `wherry -n %s volume import %[1]s`",
@@ -333,7 +345,7 @@ func (p *dataPlan) leavesData(old, m mount) bool {
 		return true
 	}
 	movedByUser := isMissing(old.HostPath) && hasFiles(m.HostPath)
-	sameDirectory := resolve(old.HostPath) == resolve(m.HostPath)
+	sameDirectory := project.FollowLinks(old.HostPath) == project.FollowLinks(m.HostPath)
 	return !isEmpty(old.HostPath) && !movedByUser && !sameDirectory
 }
 

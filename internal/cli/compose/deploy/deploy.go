@@ -8,6 +8,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"time"
 
@@ -38,8 +39,8 @@ type Config struct {
 	// ImportImage loads an archive of images onto nodes.
 	ImportImage func(ctx context.Context, nodes []string, archive io.Reader) error
 	// ImportFiles fills a claim on a node from a local directory or file. A new claim appears only with all its data. The
-	// former data of an existing claim go to the trash.
-	ImportFiles func(ctx context.Context, claim *corev1.PersistentVolumeClaim, node, path string) error
+	// former data of an existing claim go to the trash. It reads only source: path is its name, and may lead elsewhere by now.
+	ImportFiles func(ctx context.Context, claim *corev1.PersistentVolumeClaim, node, path string, source *os.File) error
 	// SavedData returns the names of a namespace's claims, and its directories as NODE:PATH, that have data in a restore point.
 	SavedData func(ctx context.Context, namespace string) ([]string, error)
 	// HasBackups reports whether backups are configured.

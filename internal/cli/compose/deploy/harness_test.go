@@ -78,7 +78,7 @@ type noProgress struct{}
 func (noProgress) Set(string) {}
 func (noProgress) Done()      {}
 
-func (w *fixture) importFiles(_ context.Context, claim *corev1.PersistentVolumeClaim, _, path string) error {
+func (w *fixture) importFiles(_ context.Context, claim *corev1.PersistentVolumeClaim, _, path string, _ *os.File) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, name := range w.pathsLocked("pods/") {

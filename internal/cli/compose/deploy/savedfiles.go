@@ -63,7 +63,7 @@ func collectFiles(file *project.Project) (_ savedFiles, warnings []string) {
 
 func (s savedFiles) add(file *project.Project, source string) error {
 	name, _ := project.Below(source, file.WorkingDir)
-	target, inside := project.Below(resolve(source), file.ResolvedDir)
+	target, inside := project.Below(project.FollowLinks(source), file.ResolvedDir)
 	switch {
 	case !inside || !project.Within(source, file.WorkingDir): // it may have the passwords of other projects too
 		return errors.New("it is outside the project's directory")

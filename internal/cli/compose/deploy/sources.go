@@ -2,9 +2,7 @@ package deploy
 
 import (
 	"fmt"
-	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -17,49 +15,30 @@ import (
 )
 
 // localAccess describes a path of this machine, with the place to which its symbolic links lead.
-func (p *accessPlan) localAccess(service, what, path string) access {
+func (p *accessPlan) localAccess(service, what, path string, at project.Location) access {
 	a := access{service: service, text: fmt.Sprintf("%s %q", what, path)}
-	resolved := resolve(path)
-	if resolved != path {
-		a.text += fmt.Sprintf(", which leads to %q", resolved)
+	if at.Resolved != path {
+		a.text += fmt.Sprintf(", which leads to %q", at.Resolved)
 	}
-	a.harmless = project.Within(resolved, resolve(p.file.Home))
-	if !leadsTo(path, resolved) {
-		a.harmless = false
+	switch {
+	case at.Changed:
+		a.once = true
+		a.text += ", or in any other file, because the path or its directory changed while it was read"
+	case at.Unknown:
 		a.text += ", through a link to an unknown place"
+	default:
+		a.harmless = project.Within(at.Resolved, project.FollowLinks(p.file.Home))
 	}
 	return a
 }
 
-// leadsTo reports whether the kernel agrees with resolve. The links in /proc lead elsewhere than their text says.
-func leadsTo(path, resolved string) bool {
-	opened, err := os.Stat(path)
-	if err != nil { // this process cannot read it either
-		return true
+// copyAccess describes a path whose contents were read with the project.
+func (p *accessPlan) copyAccess(service, path string) access {
+	at := project.Location{Resolved: p.file.Paths[path].Resolved}
+	if at.Resolved == "" { // nothing was read
+		at = project.Locate(path)
 	}
-	named, err := os.Lstat(resolved)
-	return err == nil && os.SameFile(opened, named) && !hasLink(resolved, "")
-}
-
-// resolve follows the symbolic links in the part of a path that exists.
-func resolve(path string) string {
-	if resolved, err := filepath.EvalSymlinks(path); err == nil {
-		return resolved
-	}
-	if parent := filepath.Dir(path); parent != path {
-		return filepath.Join(resolve(parent), filepath.Base(path))
-	}
-	return path
-}
-
-// hasLink reports whether a path has a symbolic link, other than in the directory home.
-func hasLink(path, home string) bool {
-	for ; path != home && path != filepath.Dir(path); path = filepath.Dir(path) {
-		if info, err := os.Lstat(path); err == nil && info.Mode()&fs.ModeSymlink != 0 {
-			return true
-		}
-	}
-	return false
+	return p.localAccess(service, "a copy of", path, at)
 }
 
 // filesSent returns the local files of which a workload gets copies.
@@ -67,7 +46,7 @@ func (p *accessPlan) filesSent(w *workload) []access {
 	var all []access
 	for _, m := range p.services.result.Mounts {
 		if w.has(m.Service) && m.Place == translate.InSecret {
-			all = append(all, p.localAccess(m.Service, "a copy of", m.Source))
+			all = append(all, p.copyAccess(m.Service, m.Source))
 		}
 	}
 	for _, s := range w.Services {
@@ -87,18 +66,22 @@ func (p *accessPlan) filesSent(w *workload) []access {
 		}
 		delete(files, "")
 		for _, file := range slices.Sorted(maps.Keys(files)) {
-			all = append(all, p.localAccess(s.Name, "a copy of", filepath.Clean(file))) // as it was read
+			all = append(all, p.copyAccess(s.Name, filepath.Clean(file))) // as it was read
 		}
-		all = append(all, p.outside(s.Name, "the variables in", filter.Slice(p.file.EnvFiles[s.Name], hasFiles))...)
+		all = append(all, p.outside(s.Name, "the variables in", p.file.EnvFiles[s.Name], p.file.EnvLocations)...)
 	}
 	return all
 }
 
-// outside describes the paths that lead out of the project's directory.
-func (p *accessPlan) outside(service, what string, paths []string) []access {
+// outside describes the paths that have a location outside the project's directory.
+func (p *accessPlan) outside(service, what string, paths []string, locations map[string]project.Location) []access {
 	var all []access
 	for _, path := range paths {
-		if a := p.localAccess(service, what, path); !a.harmless {
+		at, found := locations[path]
+		if !found {
+			continue
+		}
+		if a := p.localAccess(service, what, path, at); !a.harmless {
 			all = append(all, a)
 		}
 	}
@@ -109,7 +92,7 @@ func (p *accessPlan) outside(service, what string, paths []string) []access {
 func (p *accessPlan) imports() []access {
 	var all []access
 	for _, f := range filter.Slice(p.data.fills, func(f fill) bool { return f.path != "" }) {
-		a := p.localAccess("volume "+f.claim.Name, "a copy of", f.path)
+		a := p.localAccess("volume "+f.claim.Name, "a copy of", f.path, f.location)
 		a.harmless = a.harmless || f.own
 		a.once = true // the path may come from the record, which all who can edit the namespace can write
 		all = append(all, a)
@@ -121,7 +104,11 @@ func (p *accessPlan) imports() []access {
 func (p *accessPlan) buildAccess(n need) []access {
 	name := n.service.Name
 	paths, arguments := docker.Needs(p.file.Project, n.service.Build, n.image)
-	all := p.outside(name, "a build that reads", paths)
+	locations := map[string]project.Location{}
+	for _, path := range paths {
+		locations[path] = project.Locate(path)
+	}
+	all := p.outside(name, "a build that reads", paths, locations)
 	for _, argument := range arguments {
 		all = append(all, access{service: name, text: fmt.Sprintf("a build on this machine with %q", argument)})
 	}

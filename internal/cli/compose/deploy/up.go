@@ -290,12 +290,21 @@ func (p *rollout) fillClaims(ctx context.Context) error {
 		if f.bind {
 			p.record.Uploaded = with(p.record.Uploaded, name, time.Now())
 		}
-		if err := p.ImportFiles(ctx, f.claim, p.site.node.Name, f.path); err != nil {
+		if err := p.importFill(ctx, f); err != nil {
 			return fmt.Errorf("copy %s to claim %s: %w", f.path, name, err)
 		}
 		p.out.printf(" Volume %s  Copied from %s", name, f.path)
 	}
 	return nil
+}
+
+func (p *rollout) importFill(ctx context.Context, f fill) error {
+	source, err := f.open()
+	if err != nil {
+		return err
+	}
+	defer source.Close()
+	return p.ImportFiles(ctx, f.claim, p.site.node.Name, f.path, source)
 }
 
 // recordResult notes where the services are going to have their data.

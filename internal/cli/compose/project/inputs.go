@@ -23,7 +23,9 @@ const maxIncludes = 4096
 // As a loader.ResourceLoader, it also chooses the included files. Their paths are absolute, so every directory from which the loader
 // resolves a name is known. Where the loader does not say which of these directories applies, the name counts in each.
 type inputs struct {
-	files map[string]bool
+	files watchedFiles
+	// namesOnly means that the caller needs no locations of files.
+	namesOnly bool
 	// dirs has all project directories, the outermost first. dirsOf has those of each Compose file, the latest last.
 	dirs   []string
 	dirsOf map[string][]string
@@ -46,7 +48,7 @@ type inclusion struct {
 }
 
 func newInputs() *inputs {
-	return &inputs{files: map[string]bool{}, dirsOf: map[string][]string{}, mark: rand.Text() + "/../"}
+	return &inputs{files: watchedFiles{}, dirsOf: map[string][]string{}, mark: rand.Text() + "/../"}
 }
 
 // begin names the project's directory and its Compose files.
@@ -138,16 +140,57 @@ func (in *inputs) Dir(name string) string {
 	return in.entryDirs[len(in.entryDirs)-1]
 }
 
-// add records the paths that have contents. Devices and pipes have contents too.
 func (in *inputs) add(paths ...string) {
+	if !in.namesOnly {
+		in.files.add(paths...)
+		return
+	}
 	for _, path := range paths {
-		if info, err := os.Stat(path); err == nil && !info.IsDir() && path != os.DevNull {
-			in.files[path] = true
-		}
+		in.files[path] = watchedFile{hasContents: hasContents(path)}
 	}
 }
 
-func (in *inputs) sorted() []string { return slices.Sorted(maps.Keys(in.files)) }
+// hasContents reports whether a path is a file, a device or a pipe.
+func hasContents(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && !info.IsDir() && path != os.DevNull
+}
+
+// sorted returns the paths that have contents.
+func (in *inputs) sorted() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(in.files)), func(path string) bool { return !in.files[path].hasContents })
+}
+
+// watchedFiles has the paths that the loader may open. That includes missing paths, which could appear just for the loader.
+type watchedFiles map[string]watchedFile
+
+type watchedFile struct {
+	hasContents bool
+	finish      func(home string) Location
+}
+
+// add must precede the loader's first use of the paths.
+func (w watchedFiles) add(paths ...string) {
+	for _, path := range paths {
+		if _, known := w[path]; known || path == os.DevNull {
+			continue
+		}
+		finish := watch(path)
+		w[path] = watchedFile{hasContents: hasContents(path), finish: finish}
+	}
+}
+
+// locations returns the paths from which the loader may have got contents. It must follow the loader's last use of the paths.
+func (w watchedFiles) locations(home string) map[string]Location {
+	home = FollowLinks(home)
+	all := map[string]Location{}
+	for path, file := range w {
+		if at := file.finish(home); file.hasContents || at.Changed || at.Unknown {
+			all[path] = at
+		}
+	}
+	return all
+}
 
 // withLast returns a copy of list that ends with last, and has those items nowhere else.
 func withLast(list, last []string) []string {

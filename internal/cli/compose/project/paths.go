@@ -33,7 +33,7 @@ type Path struct {
 	Kind Kind
 	// Relative means that the Compose file names the path relative to its directory, or to the user's home.
 	Relative bool
-	// Resolved is the path without symbolic links, if it exists.
+	// Resolved is the path without symbolic links, if it exists. Files were read from exactly there.
 	Resolved string
 	// Small means that Files has all the contents: they are readable regular files that fit into a Secret. Only relative
 	// paths, secrets and configs are read.
@@ -138,10 +138,15 @@ func describe(path string, read bool) Path {
 // readDirectory returns the files below dir, and reports whether they are small. It follows no symbolic link, which could
 // lead to a file that the project does not name.
 func readDirectory(dir string) (files []File, small bool) {
+	top, err := OpenResolved(dir)
+	if err != nil {
+		return nil, false
+	}
+	defer top.Close()
 	room := maxBytes
 	entries := 0
 	tooMuch := errors.New("not small")
-	err := filecopy.Walk(dir, func(e filecopy.Entry) error {
+	err = filecopy.Walk(pathOfDirectory(top), func(e filecopy.Entry) error {
 		entries++
 		switch {
 		case entries > maxEntries || strings.HasPrefix(e.Name, ".."): // a Secret's volume reserves such names
@@ -153,7 +158,7 @@ func readDirectory(dir string) (files []File, small bool) {
 		case e.Name == ".": // the directory was replaced
 			return tooMuch
 		}
-		file, ok := readEntry(e, e.Name, room)
+		file, ok := readEntry(e, room)
 		if !ok {
 			return tooMuch
 		}
@@ -167,28 +172,35 @@ func readDirectory(dir string) (files []File, small bool) {
 	return slices.Clip(files), true
 }
 
-// readFile is readEntry for a path.
-func readFile(path, name string, limit int) (file File, ok bool) {
-	err := filecopy.Walk(path, func(e filecopy.Entry) error {
-		file, ok = readEntry(e, name, limit)
-		if !ok {
-			return fs.ErrInvalid
-		}
-		return nil
-	})
-	return file, err == nil
-}
-
-// readEntry reports whether an entry is a regular file that can be read, and has at most limit bytes.
-func readEntry(e filecopy.Entry, name string, limit int) (File, bool) {
-	if !e.Info.Mode().IsRegular() || e.Info.Size() > int64(limit) {
-		return File{}, false
-	}
-	f, info, err := e.Open()
+// readFile is readOpened for a path without symbolic links.
+func readFile(path, name string, limit int) (File, bool) {
+	f, err := OpenResolved(path)
 	if err != nil {
 		return File{}, false
 	}
 	defer f.Close()
+	return readOpened(f, name, limit)
+}
+
+// readEntry is readOpened for an entry of a directory.
+func readEntry(e filecopy.Entry, limit int) (File, bool) {
+	if !e.Info.Mode().IsRegular() {
+		return File{}, false
+	}
+	f, _, err := e.Open()
+	if err != nil {
+		return File{}, false
+	}
+	defer f.Close()
+	return readOpened(f, e.Name, limit)
+}
+
+// readOpened reports whether f is a regular file that can be read, and has at most limit bytes.
+func readOpened(f *os.File, name string, limit int) (File, bool) {
+	info, err := f.Stat()
+	if err != nil || !info.Mode().IsRegular() || info.Size() > int64(limit) {
+		return File{}, false
+	}
 	data, err := io.ReadAll(io.LimitReader(f, int64(limit)+1))
 	return File{Name: name, Data: data, Executable: info.Mode()&0o100 != 0}, err == nil && len(data) <= limit
 }

@@ -21,3 +21,16 @@ func TestSwappedPathIsNotRead(t *testing.T) {
 		t.Errorf("read %q through a link to a file", file.Data)
 	}
 }
+
+func TestSwappedParentIsNotRead(t *testing.T) {
+	enter(t, map[string]string{"host/sub/key": "secret"})
+	if err := os.Symlink("host", "parent"); err != nil {
+		t.Fatal(err)
+	}
+	if files, small := readDirectory("parent/sub"); small {
+		t.Errorf("read %v through a linked parent", files)
+	}
+	if file, ok := readFile("parent/sub/key", "key", maxBytes); ok {
+		t.Errorf("read %q through a linked parent", file.Data)
+	}
+}

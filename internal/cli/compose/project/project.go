@@ -53,6 +53,8 @@ type Project struct {
 	// Inputs has the files that the project, not the user, has made the loader read: .env, and the files of include, extends
 	// and label_file.
 	Inputs []string
+	// InputLocations and EnvLocations say from where the loader has read Inputs and EnvFiles. They lack the files that were missing.
+	InputLocations, EnvLocations map[string]Location
 	// Loaded has all files that the project consists of: first the Compose files, where "-" is the standard input, then the files
 	// with variables, Inputs, and the files of secrets and configs. A file may appear twice.
 	Loaded []string
@@ -80,6 +82,7 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 	}
 	defer cleanup()
 	in := newInputs()
+	in.namesOnly = o.NameOnly
 	sources := writtenSources{}
 	loaded, err := files.load(ctx, in, sources, said)
 	if err != nil {
@@ -98,7 +101,7 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 			in.add(hook.LabelFiles...)
 		}
 	}
-	read := in.sorted()
+	watchedEnv := watchEnvFiles(loaded)
 	home, err := files.homeOf(loaded)
 	if err != nil {
 		return nil, err
@@ -106,6 +109,9 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 	if loaded, err = resolve(loaded, o.Services); err != nil {
 		return nil, err
 	}
+	inputLocations := in.files.locations(home)
+	envLocations := watchedEnv.locations(home)
+	read := slices.Sorted(maps.Keys(inputLocations))
 	if i := slices.Index(o.Files, "-"); i >= 0 {
 		loaded.ComposeFiles[i] = "-"
 	}
@@ -118,15 +124,17 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 		}
 	}
 	return &Project{
-		Project:     loaded,
-		ResolvedDir: describe(loaded.WorkingDir, false).Resolved,
-		Paths:       paths,
-		EnvFiles:    envFiles,
-		Inputs:      read,
-		Loaded:      o.loadedFiles(loaded, read, envFiles),
-		Warnings:    said.distinct(),
-		Home:        home,
-		SelfNamed:   !o.hasChosenName(loaded.Name, home),
+		Project:        loaded,
+		ResolvedDir:    describe(loaded.WorkingDir, false).Resolved,
+		Paths:          paths,
+		EnvFiles:       envFiles,
+		Inputs:         read,
+		InputLocations: inputLocations,
+		EnvLocations:   envLocations,
+		Loaded:         o.loadedFiles(loaded, read, envFiles),
+		Warnings:       said.distinct(),
+		Home:           home,
+		SelfNamed:      !o.hasChosenName(loaded.Name, home),
 	}, nil
 }
 
@@ -180,6 +188,31 @@ func envFilesOf(p *types.Project) map[string][]string {
 		}
 	}
 	return out
+}
+
+// watchEnvFiles watches the env_files. It takes the missing optional files out of p: in a directory to which a service writes,
+// a watch could not tell that they have stayed missing.
+func watchEnvFiles(p *types.Project) watchedFiles {
+	watched := watchedFiles{}
+	watchNeeded := func(files []types.EnvFile) (needed []types.EnvFile) {
+		for _, file := range files {
+			if _, err := os.Stat(file.Path); bool(file.Required) || !errors.Is(err, os.ErrNotExist) {
+				watched.add(file.Path)
+				needed = append(needed, file)
+			}
+		}
+		return needed
+	}
+	for _, services := range []types.Services{p.Services, p.DisabledServices} {
+		for name, s := range services {
+			s.EnvFiles = watchNeeded(s.EnvFiles)
+			for i, hook := range s.PreStart {
+				s.PreStart[i].EnvFiles = watchNeeded(hook.EnvFiles)
+			}
+			services[name] = s
+		}
+	}
+	return watched
 }
 
 // maxInput limits a file on the standard input.
@@ -240,7 +273,7 @@ func (o Options) load(ctx context.Context, in *inputs, sources writtenSources, s
 		cli.WithEnvFiles(envFiles...), readDotEnv,
 		cli.WithConfigFileEnv, cli.WithDefaultConfigPath,
 		cli.WithEnvFiles(envFiles...), readDotEnv,
-		cli.WithDefaultProfiles(o.Profiles...), cli.WithName(o.Name), cli.WithoutEnvironmentResolution)
+		cli.WithDefaultProfiles(o.Profiles...), cli.WithName(o.Name), cli.WithoutEnvironmentResolution, cli.WithoutLabelsResolution)
 	if err != nil {
 		return nil, err
 	}

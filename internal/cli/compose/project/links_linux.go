@@ -1,0 +1,160 @@
+package project
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/filter"
+	"github.com/wherry-project/wherry/internal/base/mounts"
+)
+
+// OpenResolved opens a path for reading, unless any part of it is a symbolic link. A pipe does not block it.
+func OpenResolved(path string) (*os.File, error) {
+	fd, err := openWithoutLinks(filepath.Clean(path), unix.O_RDONLY|unix.O_NONBLOCK)
+	if err != nil {
+		return nil, &fs.PathError{Op: "open without symbolic links", Path: path, Err: err}
+	}
+	return os.NewFile(uintptr(fd), path), nil
+}
+
+func openWithoutLinks(path string, flags int) (int, error) {
+	flags |= unix.O_NOFOLLOW | unix.O_CLOEXEC
+	if filepath.Dir(path) == path {
+		return unix.Open(path, flags, 0)
+	}
+	parent, err := openWithoutLinks(filepath.Dir(path), unix.O_PATH|unix.O_DIRECTORY)
+	if err != nil {
+		return -1, err
+	}
+	defer unix.Close(parent)
+	return unix.Openat(parent, filepath.Base(path), flags, 0)
+}
+
+// pathOfDirectory returns a path that leads to an open directory, even if its name is given to another.
+func pathOfDirectory(dir *os.File) string { return mounts.PathOf(dir) + "/" }
+
+const (
+	// maxLinks is the number of symbolic links that Linux follows in a path.
+	maxLinks = 40
+	// ctimeTick exceeds the tick of the kernel's coarse clock. Two changes within one tick can have the same ctime.
+	ctimeTick = 20 * time.Millisecond
+)
+
+// watch notes the directory entries on a path, before the loader opens the path by its name. finish says where the path has led
+// since then. home is the resolved directory of the project.
+func watch(path string) (finish func(home string) Location) {
+	entries := entriesOn(path)
+	at := Locate(path)
+	if slices.ContainsFunc(entries, entry.isOpaque) {
+		at.Unknown = true
+	}
+	return func(home string) Location {
+		for _, e := range slices.Backward(entries) { // parents last: the check of an entry relies on them
+			if !e.hasStayed(home) {
+				at.Changed = true
+			}
+		}
+		return at
+	}
+}
+
+// entriesOn returns the entries that the kernel looks up to open a path, up to the first that is missing.
+func entriesOn(path string) []entry {
+	var entries []entry
+	dir := "/"
+	if !filepath.IsAbs(path) {
+		dir = "."
+	}
+	names := strings.Split(path, "/")
+	for links := 0; len(names) > 0 && links <= maxLinks; {
+		name := names[0]
+		names = names[1:]
+		if name == "" || name == "." || name == ".." {
+			dir = filepath.Join(dir, name)
+			continue
+		}
+		e := noteEntry(dir, name)
+		entries = append(entries, e)
+		if e.info == nil {
+			break
+		}
+		target, err := os.Readlink(e.path)
+		if err != nil {
+			dir = e.path
+			continue
+		}
+		links++
+		names = append(strings.Split(target, "/"), names...)
+		if filepath.IsAbs(target) {
+			dir = "/"
+		}
+	}
+	return entries
+}
+
+// entry is a name in a directory. Replacing it and putting it back changes the ctime of both its file and the directory. A service's
+// ordinary work changes ctimes too, so one unchanged ctime is enough.
+type entry struct {
+	stamp
+	proofs []stamp
+}
+
+func noteEntry(dir, name string) entry {
+	parent := stampOf(dir)
+	e := entry{stamp: stampOf(filepath.Join(dir, name))}
+	stamps := []stamp{e.stamp, parent}
+	if e.info != nil && e.info.Mode().IsRegular() { // its ctime is steadier than that of the directory
+		stamps = []stamp{e.stamp}
+	}
+	e.proofs = filter.Slice(stamps, stamp.isSettled)
+	if len(e.proofs) == 0 {
+		time.Sleep(ctimeTick)
+		e.proofs = stamps
+	}
+	return e
+}
+
+// isOpaque reports whether the kernel may continue where entriesOn cannot follow. The links in /proc change without a new ctime,
+// and links can lead to a path that is too long for Lstat.
+func (e entry) isOpaque() bool { return Within(e.path, "/proc") || len(e.path) >= unix.PathMax }
+
+// hasStayed reports whether the entry has named the same file, or no file, all the time.
+func (e entry) hasStayed(home string) bool {
+	now := stampOf(e.path)
+	stillMissing := e.info == nil && now.info == nil
+	if !stillMissing && !os.SameFile(e.info, now.info) {
+		return false
+	}
+	// Only a service with a mount outside the project, which needs consent, can replace home or its parents.
+	return Within(home, e.path) || slices.ContainsFunc(e.proofs, stamp.isCurrent)
+}
+
+// stamp is the state of a file at one time.
+type stamp struct {
+	path  string
+	info  fs.FileInfo // nil if the file is missing or inaccessible
+	ctime time.Time
+}
+
+func stampOf(path string) stamp {
+	info, err := os.Lstat(path)
+	if err != nil {
+		return stamp{path: path}
+	}
+	return stamp{path: path, info: info, ctime: time.Unix(info.Sys().(*syscall.Stat_t).Ctim.Unix())}
+}
+
+// isSettled reports whether the next change is going to give the file another ctime.
+func (s stamp) isSettled() bool { return s.info != nil && time.Since(s.ctime).Abs() > ctimeTick }
+
+func (s stamp) isCurrent() bool {
+	now := stampOf(s.path)
+	return os.SameFile(s.info, now.info) && s.ctime.Equal(now.ctime)
+}
