@@ -241,8 +241,9 @@ func (p *accessPlan) hostPathAccess(service, path string, readOnly bool) access 
 
 // writerAbove returns a service that can write to a parent of a host path, or "". Such a service could replace a part of the path by
 // a symbolic link, and so redirect the mount. A service that mounts / does not count, because it can reach every file already.
+// All live workloads count, because a failed Up leaves workloads that the record no longer describes.
 func (p *accessPlan) writerAbove(path string) string {
-	all := slices.Concat(p.record.Mounts, p.retainedMounts(), p.oneOffMounts())
+	all := slices.Concat(p.record.Mounts, workloadMounts(p.workloads), p.oneOffMounts())
 	for _, m := range p.services.full.Mounts {
 		all = append(all, mount{Service: m.Service, ReadOnly: m.ReadOnly, HostPath: m.HostPath})
 	}
@@ -259,10 +260,12 @@ func (p *accessPlan) writerAbove(path string) string {
 	return slices.Min(writers)
 }
 
-// redirectable returns the host paths that a link can redirect, in the pods that this command leaves as they are. The node resolves
-// a path again whenever it starts a container.
+// redirectable returns the host paths that a link can redirect, in the pods that may outlast this command. The node resolves a path
+// again whenever it starts a container.
 func (p *accessPlan) redirectable() []access {
-	mounts := p.retainedMounts()
+	// A workload with a successor counts, because it stays if a dependency of the successor fails. A stopped workload counts,
+	// because `start` asks nothing.
+	mounts := workloadMounts(p.changes.staying())
 	for _, m := range p.oneOffMounts() {
 		m.Service += " (run)" // consent to a path of `run -v` must not let the file mount that path later
 		mounts = append(mounts, m)
@@ -277,10 +280,10 @@ func (p *accessPlan) redirectable() []access {
 	return all
 }
 
-// retainedMounts returns the host paths of the retained workloads. Stopped workloads count, because `start` asks nothing.
-func (p *accessPlan) retainedMounts() []mount {
+// workloadMounts returns the host paths in the workloads' templates.
+func workloadMounts(workloads []*workload) []mount {
 	var all []mount
-	for _, w := range p.changes.retained {
+	for _, w := range workloads {
 		all = append(all, hostMounts(&w.template.Spec, w.Services)...)
 	}
 	return all

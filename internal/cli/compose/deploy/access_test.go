@@ -268,6 +268,37 @@ func TestWriterAboveARetainedServiceNeedsConsent(t *testing.T) {
 	w.up(withOrphan, UpOptions{}) // the consent is recorded
 }
 
+// afterSetup is the key by which a service is replaced only if the service setup succeeds.
+const afterSetup = "depends_on: {setup: {condition: service_completed_successfully}}"
+
+func TestWriterAboveAServiceThatAwaitsItsSuccessorNeedsConsent(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.exits["setup"] = 0
+	w.decline()
+	w.up("services: {app: {image: app, restart: always, volumes: [./d/x:/x]}}", UpOptions{})
+
+	const next = "services: {setup: {image: app, volumes: [./d:/d]}, app: {image: app, restart: always, " + afterSetup + "}}"
+	w.refused(w.tryUp(next, UpOptions{}), "the answer was not yes")
+	w.printed("which service setup can replace")
+}
+
+func TestWriterThatAFailedUpHasLeftCounts(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.exits["setup"] = 1
+	w.decline()
+	w.up("services: {app: {image: app, restart: always, volumes: [./d:/d]}}", UpOptions{})
+
+	const services = "setup: {image: app}, app: {image: app, restart: always, " + afterSetup + "}"
+	if err := w.tryUp("services: {"+services+"}", UpOptions{}); err == nil || !strings.Contains(err.Error(), "dependency failed") {
+		t.Fatalf("the second up returned %v, want a failed dependency", err)
+	}
+	const withVictim = "services: {" + services + ", victim: {image: app, volumes: [./d/x:/x]}}"
+	w.refused(w.tryUp(withVictim, UpOptions{}), "the answer was not yes")
+	w.printed("which service app can replace")
+}
+
 func TestMountsOfOneOffPodsCount(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ name, run, up, want string }{

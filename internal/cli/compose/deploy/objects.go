@@ -69,8 +69,13 @@ func (p *objectPlan) arrange() error {
 		}
 	}
 	p.obsolete = filter.Slice(p.workloads, p.isObsolete)
-	p.retained = filter.Slice(p.workloads, func(w *workload) bool { return !slices.Contains(p.obsolete, w) && p.successor(w) == nil })
+	p.retained = filter.Slice(p.staying(), func(w *workload) bool { return p.successor(w) == nil })
 	return nil
+}
+
+// staying returns the live workloads that are not obsolete. They are retained, or have a successor.
+func (p *objectPlan) staying() []*workload {
+	return filter.Slice(p.workloads, func(w *workload) bool { return !slices.Contains(p.obsolete, w) })
 }
 
 // isObsolete reports whether a workload is an orphan to remove, or has a service that is to run in another workload.

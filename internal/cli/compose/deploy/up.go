@@ -210,7 +210,7 @@ func (p *rollout) carryOut(ctx context.Context) error {
 	if err := p.runner.removeAll(ctx, p.changes.obsolete, p.options.Grace); err != nil {
 		return err
 	}
-	staying := users{workloads: filter.Slice(p.workloads, func(w *workload) bool { return !slices.Contains(p.changes.obsolete, w) })}
+	staying := users{workloads: p.changes.staying()}
 	if slices.ContainsFunc(p.pods, func(pod *corev1.Pod) bool { return p.scope.isLeftover(pod, p.workloads) }) {
 		if err := p.watcher.awaitLeftovers(ctx, staying, p.options.Grace); err != nil {
 			return err
@@ -262,7 +262,7 @@ func (p *rollout) createNamespace(ctx context.Context) error {
 
 // fillClaims creates the new claims. Services that use the data to copy are stopped first.
 func (p *rollout) fillClaims(ctx context.Context) error {
-	readers := filter.Slice(p.workloads, func(w *workload) bool { return !slices.Contains(p.changes.obsolete, w) && p.data.usesSource(w) })
+	readers := filter.Slice(p.changes.staying(), p.data.usesSource)
 	if err := p.runner.stopAll(ctx, readers, p.options.Grace); err != nil {
 		return err
 	}
