@@ -31,12 +31,13 @@ func abandonedStatuses(s *store.Snapshot) (out []gateways.Status) {
 	}
 	for r := range s.Scan(gateways.Gateways, "", api.Key{}) {
 		if abandoned(r.Key) {
-			out = appendReset(out, decode[api.Dynamic](s, r))
+			gateway := decode[api.Dynamic](s, r)
+			out = appendReset(out, gateway, gateways.GatewayRequirements(gateway))
 		}
 	}
 	for r := range s.Scan(gateways.ListenerSets, "", api.Key{}) {
 		if set := decode[api.Dynamic](s, r); slices.ContainsFunc(unserved.Parents(set), abandoned) {
-			out = appendReset(out, set)
+			out = appendReset(out, set, gateways.SetRequirements(set, nil))
 		}
 	}
 	return out
@@ -49,8 +50,8 @@ type commonStatus struct {
 }
 
 // appendReset appends the status of a new object, if obj has another status that this controller wrote. Conditions with a domain
-// are other programs', and stay.
-func appendReset(out []gateways.Status, obj *api.Dynamic) []gateways.Status {
+// are other programs', and stay. So do the requirements of the listeners.
+func appendReset(out []gateways.Status, obj *api.Dynamic, required map[string]gateways.Requirement) []gateways.Status {
 	var old commonStatus
 	_ = routes.Decode(obj.Content["status"], &old) // the other fields are dropped
 	accepted := string(gatewayv1.GatewayConditionAccepted)
@@ -63,5 +64,5 @@ func appendReset(out []gateways.Status, obj *api.Dynamic) []gateways.Status {
 			Type: kind, Status: metav1.ConditionUnknown, Reason: string(gatewayv1.GatewayReasonPending), Message: "Waiting for controller",
 		})
 	}
-	return append(out, gateways.Status{Object: obj, Value: commonStatus{list, gateways.IdleListeners(obj, gateways.Requirements(obj))}})
+	return append(out, gateways.Status{Object: obj, Value: commonStatus{list, gateways.IdleListeners(obj, required)}})
 }

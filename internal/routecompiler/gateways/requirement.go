@@ -56,23 +56,59 @@ func Requirements(obj *api.Dynamic) map[string]Requirement {
 	return required
 }
 
-// requirements returns the stored requirements of the parent's listeners. A listener that the status does not list, such as a new or
-// renamed one, inherits the requirement from a policy for the whole Gateway, since that policy would have protected it too.
-func (p *parent) requirements() map[string]Requirement {
-	required := Requirements(p.object)
-	recorded := member[[]any](p.object.Content["status"], "listeners")
-	unrecorded := slices.DeleteFunc(ListenerNames(p.object), func(name string) bool {
-		return slices.ContainsFunc(recorded, func(entry any) bool { return member[string](entry, "name") == name })
-	})
-	if len(unrecorded) == 0 {
-		return required
-	}
-	if anyGatewayWide(required) || anyGatewayWide(Requirements(p.gateway.Object)) {
-		for _, name := range unrecorded {
+// GatewayRequirements returns the requirements of a Gateway's listeners. A listener that the stored status does not list, such as a
+// new or renamed one, inherits the requirement from a policy for the whole Gateway, since that policy would have protected it too.
+func GatewayRequirements(gateway *api.Dynamic) map[string]Requirement {
+	required := Requirements(gateway)
+	if anyGatewayWide(required) {
+		for _, name := range unrecordedListeners(gateway) {
 			required[name] = Requirement{Required: true}
 		}
 	}
 	return required
+}
+
+// SetRequirements is GatewayRequirements for a ListenerSet. Its new listeners also inherit the requirements from its own policies,
+// because the status does not say whether a policy named one listener or all. gateway is nil if the ListenerSet has lost its Gateway.
+func SetRequirements(set, gateway *api.Dynamic) map[string]Requirement {
+	required := Requirements(set)
+	unrecorded := unrecordedListeners(set)
+	if len(unrecorded) == 0 {
+		return required
+	}
+	if len(required) == 0 && (gateway == nil || !anyGatewayWide(Requirements(gateway))) {
+		return required
+	}
+	inherited := Requirement{Required: true, Specific: anySpecific(required)}
+	for _, name := range unrecorded {
+		required[name] = inherited
+	}
+	return required
+}
+
+func (p *parent) requirements() map[string]Requirement {
+	if p.kind == kindSet {
+		return SetRequirements(p.object, p.gateway.Object)
+	}
+	return GatewayRequirements(p.object)
+}
+
+// unrecordedListeners returns the names of the listeners that the stored status does not list.
+func unrecordedListeners(obj *api.Dynamic) []string {
+	recorded := member[[]any](obj.Content["status"], "listeners")
+	return slices.DeleteFunc(ListenerNames(obj), func(name string) bool {
+		return slices.ContainsFunc(recorded, func(entry any) bool { return member[string](entry, "name") == name })
+	})
+}
+
+// anySpecific reports whether one of the requirements comes from a policy for a listener or a ListenerSet.
+func anySpecific(required map[string]Requirement) bool {
+	for _, r := range required {
+		if r.Specific {
+			return true
+		}
+	}
+	return false
 }
 
 // anyGatewayWide reports whether one of the requirements comes from a policy for the whole Gateway.
