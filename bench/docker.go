@@ -20,7 +20,8 @@ var (
 )
 
 const projectsAbout = "The five services have a volume each, of 1.5 GiB under Wherry. The services of the large project each have " +
-	"a published port, and a health check every 10 s. Docker waits that long before the first check, and Wherry does not."
+	"a published port, and a health check every 10 s. Docker waits that long before the first check, and Wherry does not. " +
+	"A boot follows a power cut, before which the disk was synced."
 
 // docker measures Wherry beside Docker Compose.
 func (b *bench) docker(ctx context.Context) error {

@@ -103,7 +103,8 @@ func (c comparison) ratio(i int) paired.Ratio {
 func (c comparison) results(about string) *table {
 	t := &table{
 		title: "Beside " + c.peerName,
-		about: fmt.Sprintf("Wherry and %s take turns, each on a host of its own with a new ext4. Values are medians. Each ratio has its "+
+		about: fmt.Sprintf("Wherry and %s take turns, each on a host of its own with a new ext4. Values are medians. A ratio is "+
+			"estimated from the ratios of the rounds, so it can differ from the ratio of the medians. It has its "+
 			"95 %% confidence interval; a noisy interval is too wide to show a difference of %.0f %%. "+
 			"Memory is the PSS of everything but the containers' own programs. %s", c.versions, 100*paired.Precision, about),
 		head: []string{"", "Wherry", c.peerName, "times better", "rounds", "goal"},
@@ -122,8 +123,9 @@ func (c comparison) results(about string) *table {
 func (c comparison) costs() *table {
 	t := &table{
 		title: "Work beside " + c.peerName,
-		about: "Processor time is that of the whole host, until it is idle again. System calls are counted in one further turn, " +
-			"with the idle work of that moment, so small counts can differ twofold between runs.",
+		about: "Processor time is that of all processes of the host, without kernel threads, until the host is idle again. " +
+			"System calls are counted in one further turn, with the idle work of that moment, " +
+			"so small counts can differ twofold between runs.",
 		head: []string{"", "processor time", c.peerName, "times better", "system calls", c.peerName},
 	}
 	for i, own := range c.wherry {

@@ -34,6 +34,7 @@ func (b *bench) kubernetes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return b.publish("kubernetes", c, fmt.Sprintf("%s The big image has %d MB in %d layers, %d MB packed. The lived-in cluster has %v.",
+	return b.publish("kubernetes", c, fmt.Sprintf("%s The big image has %d MB in %d layers, %d MB packed. The lived-in cluster has %v. "+
+		"Its rounds share one installation, so its intervals leave out the spread between installations.",
 		upstreamAbout, images.plain/1e6, strings.Count(n.layers, ",")+1, images.packed/1e6, n.household))
 }

@@ -53,8 +53,12 @@ type part struct {
 	run         func(*bench, context.Context) error
 }
 
-// defaultParts are measured if no part is selected.
-const defaultParts = "pods,scale,ingress"
+const (
+	// defaultParts are measured if no part is selected.
+	defaultParts = "pods,scale,ingress"
+	// defaultIdle is the value of -idle for published figures. It also sets the wait for the caches of the lived-in scene to expire.
+	defaultIdle = 30 * time.Second
+)
 
 func parts() []part {
 	return []part{
@@ -100,7 +104,7 @@ func run(ctx context.Context) (err error) {
 	flag.StringVar(&b.against, "against", "", "absolute path of another build's bin, which replaces Docker or Kubernetes as the peer")
 	flag.StringVar(&b.scene, "scene", "", "measure only this scene of a comparison")
 	flag.TextVar(b.steps, "steps", b.steps, "measure only the steps of a comparison that match this regular expression")
-	flag.DurationVar(&b.idle, "idle", 30*time.Second, "how long the lived-in cluster is idle in each round")
+	flag.DurationVar(&b.idle, "idle", defaultIdle, "how long the lived-in cluster is idle in each round")
 	flag.DurationVar(&b.length, "length", time.Hour, "duration of the part endurance without -quick, such as 10m")
 	flag.StringVar(&b.profiles, "profiles", "", "absolute path of a directory for the daemons' profiles at the end of the part endurance")
 	flag.Func("nodes", "numbers of simulated nodes, separated by commas; default 100,300,1000", numbers(&b.nodes))
@@ -119,7 +123,8 @@ func run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	partial := b.scene != "" || b.steps.String() != "" || b.against != "" || b.quick || b.rounds < paired.MinRounds
+	selective := b.scene != "" || b.steps.String() != "" || b.against != ""
+	shortened := b.quick || b.rounds < paired.MinRounds || b.idle < defaultIdle
 	switch {
 	case flag.NArg() > 0:
 		return fmt.Errorf("%q is not a flag; see -help", flag.Arg(0))
@@ -127,8 +132,10 @@ func run(ctx context.Context) (err error) {
 		return errors.New("-rounds must be 1 or more, -cell 100ms or more")
 	case b.against != "" && !isVisibleToHosts(b.against):
 		return errors.New("-against needs an absolute path outside /var and /run")
-	case write != "" && (len(chosen) > 1 || partial):
-		return errors.New("-write needs a single part in -only and 6 rounds or more, without -scene, -steps, -against and -quick")
+	case write != "" && (len(chosen) > 1 || selective):
+		return errors.New("-write needs a single part in -only, without -scene, -steps and -against")
+	case write != "" && shortened:
+		return fmt.Errorf("-write needs at least %d rounds and an -idle of at least %v, without -quick", paired.MinRounds, defaultIdle)
 	case os.Geteuid() != 0:
 		return errors.New("the benchmarks create pods, namespaces and cgroups: run them as root")
 	case b.bin == "":
