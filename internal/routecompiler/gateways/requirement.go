@@ -3,6 +3,7 @@ package gateways
 import (
 	"slices"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -121,8 +122,9 @@ func anyGatewayWide(required map[string]Requirement) bool {
 	return false
 }
 
-// IdleListeners returns the entries of status.listeners for a Gateway or a ListenerSet whose listeners are not read. They have only
-// the requirements, which must outlast that time.
+// IdleListeners returns the entries of status.listeners for a Gateway or a ListenerSet whose listeners are not read. The entries
+// keep the requirements during that time. Listeners without a requirement are listed too, or they would later count as new and
+// inherit one.
 func IdleListeners(obj *api.Dynamic, required map[string]Requirement) (out []gatewayv1.ListenerStatus) {
 	if len(required) == 0 {
 		return nil
@@ -130,14 +132,18 @@ func IdleListeners(obj *api.Dynamic, required map[string]Requirement) (out []gat
 	var old []gatewayv1.ListenerStatus
 	_ = routes.Decode(member[any](obj.Content["status"], "listeners"), &old) // what cannot be read is replaced
 	for _, name := range ListenerNames(obj) {
-		if r := required[name]; r.Required {
-			list := withNegative(nil, conditionRequired, r.condition(""))
-			out = append(out, gatewayv1.ListenerStatus{
-				Name:           gatewayv1.SectionName(name),
-				SupportedKinds: []gatewayv1.RouteGroupKind{},
-				Conditions:     conditions(obj, listenerConditions(old, name), list),
-			})
-		}
+		list := []metav1.Condition{{
+			Type:    string(gatewayv1.ListenerConditionProgrammed),
+			Status:  metav1.ConditionUnknown,
+			Reason:  string(gatewayv1.ListenerReasonPending),
+			Message: "the listener is not served",
+		}}
+		list = withNegative(list, conditionRequired, required[name].condition(""))
+		out = append(out, gatewayv1.ListenerStatus{
+			Name:           gatewayv1.SectionName(name),
+			SupportedKinds: []gatewayv1.RouteGroupKind{},
+			Conditions:     conditions(obj, listenerConditions(old, name), list),
+		})
 	}
 	return out
 }

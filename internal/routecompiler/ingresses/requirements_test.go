@@ -123,6 +123,24 @@ func TestNewListenerInheritsTheRequirementOfItsListenerSet(t *testing.T) {
 	}
 }
 
+func TestOutageClosesNoPublicListenerOfAListenerSet(t *testing.T) {
+	const (
+		own = "{name: a, port: 80, protocol: HTTP}"
+		set = "ListenerSet b/set: parentRef: {name: edge, namespace: net}, listeners: " +
+			"[{name: public, port: 81, protocol: HTTP, hostname: z}, {name: private, port: 82, protocol: HTTP, hostname: z}]"
+		app    = "HTTPRoute b/app: parentRefs: [{kind: ListenerSet, name: set}], rules: [{" + toWeb + "}]"
+		policy = "SecurityPolicy b/p: oidc: {}, targetRef: {kind: ListenerSet, name: set, sectionName: private}"
+	)
+	c := newGatewayCluster(t)
+	c.apply(edge(own, allSets), set, app, policy)
+	c.expectProtections("before the outage", "open 503")
+	c.drop("SecurityPolicy b/p")
+	c.apply(edge(own))
+	c.settle()
+	c.apply(edge(own, allSets))
+	c.expectProtections("after the outage", "open 503")
+}
+
 func TestListenerRequiresProtectionAfterAnOutage(t *testing.T) {
 	const (
 		withSets = "allowedListeners: {namespaces: {from: All}}"
