@@ -113,7 +113,7 @@ func TestBalancerIsNeverOpen(t *testing.T) {
 				u := nodelink.Update{Revision: uint64(i + 1), Full: true}
 				if step.host > 0 {
 					u.Put = []api.Object{object[corev1.Service](t, `{metadata: {namespace: demo, name: web}, spec: {type: LoadBalancer,
-						clusterIP: 10.96.0.5, loadBalancerSourceRanges: [10.1.0.0/16], ports: [{port: %d}]},
+						loadBalancerClass: a.io/b, clusterIP: 10.96.0.5, loadBalancerSourceRanges: [10.1.0.0/16], ports: [{port: %d}]},
 						status: {loadBalancer: {ingress: [{ip: 10.0.0.%d}]}}}`, step.port, step.host)}
 				}
 				s.Apply(u, unchanged)

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/network"
+	"github.com/wherry-project/wherry/internal/network/svcproxy"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/testkit/lyingnode"
 )
@@ -34,6 +35,22 @@ func TestLyingNodeChangesNoOtherPeer(t *testing.T) {
 			if !reflect.DeepEqual(got, want) {
 				t.Errorf("%s, against %s: the network is %+v, want %+v", lie.Name, victim.Name, got, want)
 			}
+		}
+	}
+}
+
+// TestLyingNodeDivertsNoAddress has a node that reports a foreign address, and withdraws it. The statuses of load balancers follow later.
+func TestLyingNodeDivertsNoAddress(t *testing.T) {
+	const node = `{metadata: {name: %s}, status: {addresses: [{type: InternalIP, address: %s}]}}`
+	v := New("n1")
+	v.Put(parse[corev1.Node](t, fmt.Sprintf(node, "n1", "10.0.0.1")))
+	v.Put(parse[corev1.Service](t, `{metadata: {namespace: demo, name: web}, spec: {type: LoadBalancer, clusterIP: 10.96.0.5,
+		ports: [{port: 80, protocol: TCP}]}, status: {loadBalancer: {ingress: [{ip: 10.0.0.1}, {ip: 192.0.2.7}]}}}`))
+	// While the report stands, the address may be one that n1 has but does not advertise, such as its public address.
+	for _, reported := range []string{"10.0.0.3", "192.0.2.7"} {
+		v.Put(parse[corev1.Node](t, fmt.Sprintf(node, "liar", reported)))
+		if got := fmt.Sprint(v.Proxy(svcproxy.Config{}).Services.Get("demo/web").BalancerIPs); got != "[10.0.0.1]" {
+			t.Errorf("while the other node reports %s, the load balancer has %s", reported, got)
 		}
 	}
 }

@@ -99,7 +99,7 @@ func (c *ruleCache) render() {
 func (c *ruleCache) service(s *corev1.Service) svcproxy.Service {
 	out := svcproxy.Service{
 		Name: s.Namespace + "/" + s.Name, Created: s.CreationTimestamp.Unix(), ClusterIPs: addresses(s.Spec.ClusterIPs),
-		BalancerIPs:   balancerAddresses(s),
+		BalancerIPs:   c.balancerIPs(s),
 		InternalLocal: s.Spec.InternalTrafficPolicy != nil && *s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal,
 		ExternalLocal: s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal,
 	}
@@ -130,6 +130,21 @@ func (c *ruleCache) service(s *corev1.Service) svcproxy.Service {
 	return out
 }
 
+// balancerIPs returns the addresses of a service's load balancer that concern this node. Of the nodes' addresses, that is only its own:
+// another node can report any address, and the status still lists that address for a moment after the node has withdrawn it.
+func (c *ruleCache) balancerIPs(s *corev1.Service) []netip.Addr {
+	assigned := balancerAddresses(s)
+	if s.Spec.LoadBalancerClass != nil || !c.balancersUseNodes() {
+		return assigned
+	}
+	return slices.DeleteFunc(assigned, func(a netip.Addr) bool { return !c.nodes.advertises(a) })
+}
+
+// balancersUseNodes reports whether load balancers without a class get the nodes' addresses.
+func (c *ruleCache) balancersUseNodes() bool {
+	return c.settings.LoadBalancer != settings.LoadBalancerNone && c.settings.LoadBalancerAddresses == ""
+}
+
 // externalIPs returns the external IPs that a service may use, and why it may not use the others.
 func (c *ruleCache) externalIPs(s *corev1.Service) (allowed []netip.Addr, refused []string) {
 	for _, a := range addresses(s.Spec.ExternalIPs) {
@@ -152,8 +167,7 @@ type protocolPort struct {
 // contestedPorts returns the ports that the load balancers of other namespaces want on this node, if a service has the node's address as
 // an external IP. Their statuses do not tell: these lack a node while no pod is ready there.
 func (c *ruleCache) contestedPorts(s *corev1.Service) map[protocolPort]bool {
-	balancersUseNodes := c.settings.LoadBalancer != settings.LoadBalancerNone && c.settings.LoadBalancerAddresses == ""
-	if !balancersUseNodes || !slices.ContainsFunc(addresses(s.Spec.ExternalIPs), c.nodes.advertises) {
+	if !c.balancersUseNodes() || !slices.ContainsFunc(addresses(s.Spec.ExternalIPs), c.nodes.advertises) {
 		return nil
 	}
 	contested := map[protocolPort]bool{}

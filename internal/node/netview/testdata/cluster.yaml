@@ -42,6 +42,7 @@ kind: Service
 metadata: {namespace: demo, name: balanced}
 spec:
   type: LoadBalancer
+  loadBalancerClass: example.com/other
   clusterIP: 10.96.0.6
   sessionAffinity: ClientIP
   ports: [{port: 80, protocol: SCTP}]
