@@ -170,6 +170,24 @@ func TestMutatingWebhooks(t *testing.T) {
 	}
 }
 
+// TestWebhookMovesNoObjectToAnotherNamespace checks that the webhook of one namespace cannot create a pod where neither the client's
+// rights nor the namespace's Pod Security level apply.
+func TestWebhookMovesNoObjectToAnotherNamespace(t *testing.T) {
+	h := withHooks(t)
+	h.must(h.create("namespaces", "", `metadata: {name: team, labels: {hooks: wanted, pod-security.kubernetes.io/enforce: baseline}}`))
+	h.must(h.create("serviceaccounts", "team", `metadata: {name: default}`))
+	const pods = `{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}`
+	h.install(mutating, "move", pods, `namespaceSelector: {matchLabels: {hooks: wanted}}`)
+	h.answers["move"] = patching(`[{"op": "replace", "path": "/metadata/namespace", "value": "demo"}]`)
+	if pod := h.must(h.create("pods", "team", aPod)); pod.GetNamespace() != "team" {
+		t.Errorf("the pod is in namespace %q, want team", pod.GetNamespace())
+	}
+	_, err := h.create("pods", "team", `{metadata: {name: root}, spec: {hostPID: true, containers: [{name: a, image: a:1}]}}`)
+	if err == nil || !strings.Contains(err.Error(), "violates PodSecurity") {
+		t.Errorf("create a pod with hostPID: %v, want a violation of Pod Security", err)
+	}
+}
+
 // TestWebhookRefuses checks the errors that clients get.
 func TestWebhookRefuses(t *testing.T) {
 	h := withHooks(t)

@@ -226,8 +226,9 @@ func (r *request) change(ctx context.Context, v view, do func(current, next runt
 	return !equality.Semantic.DeepEqual(before, r.Object), nil
 }
 
-// keep restores the metadata that only the server sets.
+// keep restores the metadata that only the server sets, and the namespace for which the request was authorized.
 func keep(obj, before api.Object) {
+	obj.SetNamespace(before.GetNamespace())
 	obj.SetUID(before.GetUID())
 	obj.SetResourceVersion(before.GetResourceVersion())
 	obj.SetGeneration(before.GetGeneration())
