@@ -184,6 +184,7 @@ func (a *application) beginAudit(ctx context.Context, s step) *audit.Entry {
 		return nil
 	}
 	c, _ := a.auditor.call(ctx, wherryv1.Resources_Apply_FullMethodName)
+	c.User = a.user // an earlier object of the manifest may have revoked the token
 	c.Verb = "patch"
 	if a.validateOnly {
 		c.URI += dryRunQuery

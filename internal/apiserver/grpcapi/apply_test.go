@@ -340,3 +340,24 @@ func TestJSONPagesFitMessages(t *testing.T) {
 		request.PageToken = page.GetNextPageToken()
 	}
 }
+
+// TestApplyIsAuditedWithItsUserAfterARevocation stands for a manifest that overwrites the Secret with its caller's token.
+func TestApplyIsAuditedWithItsUserAfterARevocation(t *testing.T) {
+	c := local(t)
+	before := c.revision()
+	untilFirstWrite := func(ctx context.Context) (api.User, error) {
+		if c.revision() != before {
+			return api.User{}, apierr.Unauthorized("")
+		}
+		return asAdmin(ctx)
+	}
+	log := make(lines, 100)
+	service := grpcapi.NewService(c.api, untilFirstWrite)
+	service.Audit = audit.New(log, audit.AllMetadata(), c.api.Log())
+	r := wherryv1.NewResourcesClient(testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterResourcesServer(s, service) }))
+	request := &wherryv1.ApplyRequest{Manifest: manifest(configMap("a", "a"), configMap("b", "b")), Namespace: "demo"}
+	wantResults(t, r, request, "1 configmaps demo/a CREATED 0", "2 configmaps demo/b CREATED 0")
+	if entries := log.completed(); strings.Count(entries, `"username"`) != 2 {
+		t.Errorf("the audit log has %s, want two events with a user", entries)
+	}
+}
