@@ -90,9 +90,11 @@ func (a *Authenticator) Recheck() {
 	all := slices.Collect(maps.Keys(a.held.all))
 	a.held.mu.Unlock()
 	for _, h := range all {
-		_, err := a.cfg.Verifier.Peer(h.state)
-		if token := h.token.Load(); token != nil {
+		var err error
+		if token := h.token.Load(); token != nil { // its client may show any certificate, and checking an unknown one asks the leader
 			err = a.cfg.StillValid(*token)
+		} else {
+			_, err = a.cfg.Verifier.Peer(h.state)
 		}
 		if refused(err) {
 			h.refuse(err)
