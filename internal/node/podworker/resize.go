@@ -30,7 +30,8 @@ const (
 
 // resizing is a resize that the node has granted.
 type resizing struct {
-	// from has the former resources of the whole pod; see podTotals.
+	// from has the former resources of the whole pod; see podTotals. If resizes overlap, it has the largest former values, because
+	// any of them may still be in effect. Quotas and the scheduler count these.
 	from *corev1.ResourceRequirements
 	// restarts means that the resize continues when the containers that need a restart have ended.
 	restarts bool
@@ -86,6 +87,25 @@ func podTotals(pod *corev1.Pod) *corev1.ResourceRequirements {
 		return nil
 	}
 	return &r
+}
+
+// raised returns a copy of r in which no value is below the value in floor. A missing limit stays missing. Either argument may be nil.
+func raised(r, floor *corev1.ResourceRequirements) *corev1.ResourceRequirements {
+	if r == nil || floor == nil {
+		return r
+	}
+	out := r.DeepCopy()
+	out.Requests = podspec.WithDefaults(out.Requests, floor.Requests)
+	raise := func(list, floor corev1.ResourceList) {
+		for name, q := range list {
+			if least := floor[name]; least.Cmp(q) > 0 {
+				list[name] = least.DeepCopy()
+			}
+		}
+	}
+	raise(out.Requests, floor.Requests)
+	raise(out.Limits, floor.Limits)
+	return out
 }
 
 // podResources returns the status' total of the granted requests, and the resources of the whole pod that

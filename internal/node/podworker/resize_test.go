@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
@@ -184,6 +185,34 @@ func TestResize(t *testing.T) {
 		g.use(0)
 		g.are(b, p, "=50/32 a-0=20/16 b-0=30/16")
 		inEffect(amounts("cpu=50m memory=32Mi"))
+	})
+}
+
+// Container b keeps the first resize from completing. Meanwhile a grows, and then cannot shrink.
+func TestUnfinishedResizesFreeNoQuota(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		g := withCgroups(b)
+		p := podOf(corev1.RestartPolicyAlways, sized(con("a", "serve"), "cpu=10m memory=16Mi"),
+			sized(con("b", "serve"), "cpu=10m memory=64Mi"))
+		w := b.run(p)
+		g.are(b, p, "=20/80 a-0=10/16 b-0=10/64")
+		g.use(40 << 20)
+		w.Want(resizedTo(p, "cpu=1 memory=1Gi", "cpu=10m memory=16Mi"))
+		g.are(b, p, "=1010/1040 a-0=1000/1024 b-0=10/64 PodResizeInProgress:Error")
+		p = resizedTo(p, "cpu=10m memory=16Mi", "cpu=10m memory=16Mi")
+		w.Want(p)
+		g.are(b, p, "=1010/1040 a-0=1000/1024 b-0=10/64 PodResizeInProgress:Error")
+		charged := func(want string) {
+			t.Helper()
+			requests, limits := podspec.Held(&corev1.Pod{Spec: p.Spec, Status: *b.status(p)})
+			if got := (corev1.ResourceRequirements{Requests: requests, Limits: limits}); !equality.Semantic.DeepEqual(got, amounts(want)) {
+				t.Errorf("a quota charges %v, want %s", &got, want)
+			}
+		}
+		charged("cpu=1010m memory=1040Mi")
+		g.use(0)
+		g.are(b, p, "=20/32 a-0=10/16 b-0=10/16")
+		charged("cpu=20m memory=32Mi")
 	})
 }
 

@@ -475,7 +475,7 @@ func (s *state) applySpec(old, pod *corev1.Pod, now time.Time) {
 	if !podspec.SameResources(&old.Spec, &pod.Spec) {
 		from := podTotals(old)
 		if s.resize != nil {
-			from = s.resize.from
+			from = raised(s.resize.from, from)
 		}
 		s.resize = &resizing{from: from}
 		s.stale = true
