@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 	"net/netip"
+	"net/textproto"
 	"strings"
 )
 
@@ -39,6 +40,17 @@ func hasPrefix(name, prefix string) bool {
 }
 
 func sameName(a, b string) bool { return len(a) == len(b) && hasPrefix(a, b) }
+
+// normaliseHTTP2 gives the header of an HTTP/2 request the form that net/http gives that of an HTTP/1 request. Otherwise a backend
+// could get another request than the routes have seen.
+func normaliseHTTP2(h http.Header) {
+	delete(h, "Host") // it can differ from :authority, which chooses the route
+	for _, values := range h {
+		for i, value := range values {
+			values[i] = textproto.TrimString(value) // as on the way to an HTTP/1 backend
+		}
+	}
+}
 
 // hopByHop has the headers that concern only the connection to the proxy.
 var hopByHop = []string{"Connection", "Upgrade", "Keep-Alive", "Te", "Expect", "Proxy-Authorization", "Proxy-Connection"}

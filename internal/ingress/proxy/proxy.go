@@ -148,6 +148,9 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) { p.serve(w, r
 
 // serve takes a nil socket for the ports of the Ingresses.
 func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, overTLS bool, socket *portID) {
+	if r.ProtoMajor == 2 {
+		normaliseHTTP2(r.Header)
+	}
 	x := newExchange(p, w, r)
 	defer x.record() // also if ReverseProxy aborts the response by a panic
 	x.req.identifyClient(x.sel.table.trusted, overTLS)
