@@ -115,6 +115,31 @@ func TestLimitsOverGRPC(t *testing.T) {
 	}
 }
 
+// TestComputedAnswersTakeASlot checks the calls that users without an administrator's rights can make outside Resources. Some need
+// no role at all, and connect to every member or node.
+func TestComputedAnswersTakeASlot(t *testing.T) {
+	for _, method := range []string{
+		wherryv1.Status_GetStatus_FullMethodName, wherryv1.Status_ExplainObject_FullMethodName, wherryv1.Status_GetUsage_FullMethodName,
+		wherryv1.Routes_ListRoutes_FullMethodName, wherryv1.History_ListRestorePoints_FullMethodName,
+	} {
+		pod := func(context.Context) (api.User, error) {
+			return api.User{Name: "system:serviceaccount:shop:default"}, nil
+		}
+		limit := kubeapi.NewFlight(kubeapi.Limits{Reads: 1}).Unary(pod)
+		info := &grpc.UnaryServerInfo{FullMethod: method}
+		answer := func(context.Context, any) (any, error) { return nil, nil }
+		_, err := limit(t.Context(), nil, info, func(ctx context.Context, _ any) (any, error) {
+			if _, limited := ctx.Deadline(); !limited {
+				t.Errorf("%s has no time limit", method)
+			}
+			return limit(ctx, nil, info, answer)
+		})
+		if !errors.Is(err, apierr.ErrTooManyRequests) {
+			t.Errorf("%s above the limit: %v, want too many requests", method, err)
+		}
+	}
+}
+
 // TestTimeLimitOverGRPC checks that a call without a deadline is ended after the
 // time limit.
 func TestTimeLimitOverGRPC(t *testing.T) {

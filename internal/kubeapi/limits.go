@@ -149,11 +149,11 @@ func (c counted) Read(p []byte) (int, error) {
 }
 
 // Unary returns the interceptor that applies the limits of HTTPS requests, on
-// concurrency and time, to gRPC calls of Resources. It must run after the
-// interceptor that refuses anonymous calls.
+// concurrency and time, to gRPC calls of Resources and to the reads of other
+// services. It must run after the interceptor that refuses anonymous calls.
 func (f *Flight) Unary(user func(context.Context) (api.User, error)) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-		if !strings.HasPrefix(info.FullMethod, resources) {
+		if !strings.HasPrefix(info.FullMethod, resources) && !reads(info.FullMethod) {
 			return next(ctx, req)
 		}
 		u, err := user(ctx)
@@ -174,10 +174,13 @@ func (f *Flight) Unary(user func(context.Context) (api.User, error)) grpc.UnaryS
 // resources is the prefix of the API's gRPC methods.
 const resources = "/wherry.v1.Resources/"
 
-// reads reports whether a method is read-only.
+// reads reports whether a method counts against Limits.Reads. The other unary methods outside Resources are for administrators
+// and daemons, and some take hours.
 func reads(method string) bool {
 	switch method {
-	case wherryv1.Resources_ListKinds_FullMethodName, wherryv1.Resources_Get_FullMethodName, wherryv1.Resources_List_FullMethodName:
+	case wherryv1.Resources_ListKinds_FullMethodName, wherryv1.Resources_Get_FullMethodName, wherryv1.Resources_List_FullMethodName,
+		wherryv1.Status_GetStatus_FullMethodName, wherryv1.Status_ExplainObject_FullMethodName, wherryv1.Status_GetUsage_FullMethodName,
+		wherryv1.Routes_ListRoutes_FullMethodName, wherryv1.History_ListRestorePoints_FullMethodName:
 		return true
 	}
 	return false
