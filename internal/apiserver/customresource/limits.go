@@ -20,7 +20,30 @@ const (
 	maxMessages = 256 << 10
 	// maxWarnings bounds the warnings about failed rules, each of which becomes a header of the response.
 	maxWarnings = 100
+	// maxPathBytes bounds the paths of all values of an object together. Pruning and validation spell out the whole path
+	// of each unknown or invalid field, so a long key above many fields would take gigabytes.
+	maxPathBytes = 64 << 20
 )
+
+// roomAfterPaths subtracts from room the lengths of the paths in a value, whose own path has the given length. It stops as
+// soon as the result is negative.
+func roomAfterPaths(room int, value any, length int) int {
+	if room < 0 {
+		return room
+	}
+	room -= length
+	switch value := value.(type) {
+	case []any:
+		for _, item := range value {
+			room = roomAfterPaths(room, item, length+len("[0]"))
+		}
+	case map[string]any:
+		for name, v := range value {
+			room = roomAfterPaths(room, v, length+len(".")+len(name))
+		}
+	}
+	return room
+}
 
 // defaultsFit reports whether defaults add at most maxDefaults bytes to an object.
 func (s *schema) defaultsFit(content map[string]any) bool {

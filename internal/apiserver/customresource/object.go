@@ -1,6 +1,7 @@
 package customresource
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 
@@ -18,6 +19,9 @@ func (v *version) Prune(content map[string]any) (removed []string, err error) {
 	s, err := v.schema()
 	if err != nil {
 		return nil, err
+	}
+	if roomAfterPaths(maxPathBytes, content, 0) < 0 {
+		return nil, errors.New("the keys of maps are too long for the number of fields below them")
 	}
 	return s.prune(content, false)
 }
