@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/base/messages"
 )
@@ -134,7 +135,8 @@ func ProtectedHint(n *corev1.Node, room, need int64) string {
 func QuotaExcess(quotas iter.Seq[*corev1.ResourceQuota], c *corev1.PersistentVolumeClaim, n *corev1.Node) (excess int64, quota string) {
 	const storage = corev1.ResourceRequestsStorage
 	names := []corev1.ResourceName{storage}
-	for _, class := range ChargedClasses(ClassOf(c)) {
+	charged := cmp.Or(ClassOf(c), ptr.Deref(c.Spec.StorageClassName, "")) // a user can add an empty class annotation at any time
+	for _, class := range ChargedClasses(charged) {
 		names = append(names, corev1.ResourceName(class+".storageclass.storage.k8s.io/")+storage)
 	}
 	for q := range quotas {

@@ -83,5 +83,9 @@ func TestQuotaOfLocalCountsTheTrashForItsAlias(t *testing.T) {
 		if got, _ := QuotaExcess(slices.Values([]*corev1.ResourceQuota{quota}), claim, node); got != want {
 			t.Errorf("class %s: the excess is %d, want %d", class, got, want)
 		}
+		claim.Annotations = map[string]string{corev1.BetaStorageClassAnnotation: ""}
+		if got, _ := QuotaExcess(slices.Values([]*corev1.ResourceQuota{quota}), claim, node); got != want {
+			t.Errorf("class %s with an empty annotation: the excess is %d, want %d", class, got, want)
+		}
 	}
 }
