@@ -15,6 +15,7 @@ import (
 	"net"
 	"net/netip"
 	"net/smtp"
+	"net/textproto"
 	"os"
 	"slices"
 	"strings"
@@ -29,6 +30,9 @@ const (
 	implicitTLSPort = "465"
 	startTLSPort    = "587"
 )
+
+// permanentFailure is the lowest reply code after which a client must not repeat a message (RFC 5321, 4.2.1).
+const permanentFailure = 500
 
 // mail sends a message by SMTP. The connection ends with ctx.
 func (s Sender) mail(ctx context.Context, r report.Receiver, m *message) error {
@@ -51,7 +55,11 @@ func (s Sender) mail(ctx context.Context, r report.Receiver, m *message) error {
 	if err := writeMail(w, r, m); err != nil {
 		return err
 	}
-	if err := w.Close(); err != nil {
+	err = w.Close()
+	if reply, replied := errors.AsType[*textproto.Error](err); replied && reply.Code >= permanentFailure {
+		return refusal{err}
+	}
+	if err != nil {
 		return err
 	}
 	_ = c.Quit() // the server has accepted the message

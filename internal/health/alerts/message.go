@@ -24,6 +24,9 @@ type message struct {
 	Text    string   `json:"text"`
 	Changes []Change `json:"problems"`
 	urgent  bool
+	// waiting and total are the arguments of compose.
+	waiting []queued
+	total   int
 }
 
 // compose sums up changes. total includes older changes that were dropped.
@@ -37,7 +40,25 @@ func compose(waiting []queued, total int) *message {
 		Text:    text(waiting, total),
 		Changes: changes,
 		urgent:  slices.ContainsFunc(changes, Change.urgent),
+		waiting: waiting,
+		total:   total,
 	}
+}
+
+// withoutDetails returns the message without the texts that tenants choose, such as causes and the names of their objects.
+func (m *message) withoutDetails() *message {
+	brief := slices.Clone(m.waiting)
+	for i := range brief {
+		c := &brief[i]
+		if namespaced := c.Share != "" && !strings.HasPrefix(c.Share, "/"); namespaced { // see problems.Problem.Share
+			c.Object = "namespace " + c.Share
+		}
+		c.Cause = c.Reason + " (the receiver has refused the details)"
+		c.Affects = ""
+		c.Advice = "To see the details, run"
+		c.Remedy = "wherry status"
+	}
+	return compose(brief, m.total)
 }
 
 func title(changes []Change, total int) string {

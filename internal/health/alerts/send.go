@@ -15,6 +15,9 @@ import (
 	"github.com/wherry-project/wherry/internal/report"
 )
 
+// refusal is the error of a receiver that has read a message, and would not take the same message later either.
+type refusal struct{ error }
+
 // send delivers a message. Its error names at most the receiver's host, since the rest of the URL is secret.
 func (s Sender) send(ctx context.Context, secret *corev1.Secret, m *message) error {
 	r, err := report.ParseReceiver(secret.Labels[report.ReceiverLabel], string(secret.Data[report.URLKey]))
@@ -23,10 +26,14 @@ func (s Sender) send(ctx context.Context, secret *corev1.Secret, m *message) err
 	}
 	ctx, cancel := context.WithTimeout(ctx, SendTimeout)
 	defer cancel()
+	submit := s.post
 	if r.Type == report.Email {
-		err = s.mail(ctx, r, m)
-	} else {
-		err = s.post(ctx, r, m)
+		submit = s.mail
+	}
+	err = submit(ctx, r, m)
+	// A tenant can choose a text that a spam filter or a limit on the size refuses. Every later message would have that text too.
+	if _, refused := errors.AsType[refusal](err); refused && len(m.waiting) > 0 {
+		err = submit(ctx, r, m.withoutDetails())
 	}
 	switch {
 	case err == nil:
@@ -54,10 +61,19 @@ func (s Sender) post(ctx context.Context, r report.Receiver, m *message) error {
 		return err
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode >= http.StatusMultipleChoices {
-		return fmt.Errorf("%s answers %d %s", r.URL.Host, resp.StatusCode, http.StatusText(resp.StatusCode))
+	if resp.StatusCode < http.StatusMultipleChoices {
+		return nil
 	}
-	return nil
+	err = fmt.Errorf("%s answers %d %s", r.URL.Host, resp.StatusCode, http.StatusText(resp.StatusCode))
+	if isTemporary(resp.StatusCode) {
+		return err
+	}
+	return refusal{err}
+}
+
+// isTemporary reports whether an HTTP status says that a receiver is busy or down. 500 does not, since a text can cause it.
+func isTemporary(status int) bool {
+	return status == http.StatusRequestTimeout || status == http.StatusTooManyRequests || status >= http.StatusBadGateway
 }
 
 // newRequest returns the request in the format of a receiver's type.
