@@ -44,6 +44,46 @@ func TestCopyKeepsAllAttributes(t *testing.T) {
 	}
 }
 
+// meddlingContext calls meddle whenever a copy checks whether it was cancelled.
+type meddlingContext struct {
+	context.Context
+	meddle func()
+}
+
+func (c meddlingContext) Err() error {
+	c.meddle()
+	return c.Context.Err()
+}
+
+// TestCopyFollowsNoLinkInItsTarget checks that a container's root, which can enter the workspace if it mounts the parent
+// directory, cannot make a copy write elsewhere.
+func TestCopyFollowsNoLinkInItsTarget(t *testing.T) {
+	for _, name := range []string{"/sub", "/sub/new"} {
+		b := newBed(t)
+		b.no(os.Mkdir(b.path+"/sub", 0o777))
+		b.no(os.WriteFile(b.path+"/sub/new", []byte("planted"), 0o644))
+		b.no(os.Chmod(b.outside, 0o700))
+		target := t.TempDir()
+		from, err := openPath(b.path)
+		b.no(err)
+		to, err := openPath(target)
+		b.no(err)
+		swapped := false
+		ctx := meddlingContext{t.Context(), func() {
+			if !swapped && os.Rename(target+name, target+"/aside") == nil {
+				swapped = true
+				b.no(os.Symlink(b.outside, target+name))
+			}
+		}}
+		t.Log(name, copyTree(ctx, from, to), from.Close(), to.Close())
+		info, err := os.Stat(b.outside)
+		b.no(err)
+		if !swapped || info.Mode().Perm() != 0o700 {
+			t.Errorf("%s: swapped is %v, and the link's target has the mode %v; want true and 0700", name, swapped, info.Mode())
+		}
+	}
+}
+
 func TestInterruptedCopyIsNoCopy(t *testing.T) {
 	for steps := 1; steps <= 3; steps++ {
 		b := newBed(t)

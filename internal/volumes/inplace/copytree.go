@@ -19,63 +19,86 @@ import (
 const copyChunk = 16 << 20
 
 // treeCopy copies files with their owners, modes, times, extended attributes, hard links and holes. Others may change the source
-// meanwhile, so each file is opened once, without following a link. Only root can reach the target.
+// meanwhile, and the root of a container that mounts the parent directory may change the target too. So each file is reached from
+// its open directory, without following a link.
 type treeCopy struct {
-	// root is the path of the target, and names has the first path of each file with hard links, by device and inode.
-	root  string
+	root *os.Root // the target
+	// names has the first path of each file with hard links, by device and inode.
 	names map[[2]uint64]string
 }
 
 // copyTree copies a directory into an empty directory.
 func copyTree(ctx context.Context, from, to *os.File) error {
-	c := treeCopy{root: mounts.PathOf(to), names: map[[2]uint64]string{}}
-	return c.add(ctx, entry{from, "."}, c.root)
-}
-
-// add copies an entry to a path. The kernel's limit for paths also limits the depth.
-func (c treeCopy) add(ctx context.Context, e entry, to string) error {
-	fd, err := unix.Openat(int(e.dir.Fd()), e.name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	root, err := os.OpenRoot(mounts.PathOf(to))
 	if err != nil {
-		return ignoreMissing(&os.PathError{Op: "open", Path: e.name, Err: err})
-	}
-	from := os.NewFile(uintptr(fd), e.name)
-	defer from.Close()
-	var st unix.Stat_t
-	if err := cmp.Or(context.Cause(ctx), unix.Fstat(fd, &st)); err != nil {
 		return err
 	}
+	defer root.Close()
+	c := treeCopy{root: root, names: map[[2]uint64]string{}}
+	return c.add(ctx, entry{from, "."}, entry{to, "."}, ".")
+}
+
+// pin returns a reference to the entry's present file, which may be a link, and the file's state.
+func (e entry) pin() (*os.File, *unix.Stat_t, error) {
+	fd, err := unix.Openat(int(e.dir.Fd()), e.name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, nil, &os.PathError{Op: "open", Path: e.name, Err: err}
+	}
+	f := os.NewFile(uintptr(fd), e.name)
+	var st unix.Stat_t
+	if err := unix.Fstat(fd, &st); err != nil {
+		return nil, nil, errors.Join(os.NewSyscallError("fstat", err), f.Close())
+	}
+	return f, &st, nil
+}
+
+// add copies an entry. path leads to it from the top of the tree.
+func (c treeCopy) add(ctx context.Context, source, target entry, path string) error {
+	if len(path) >= unix.PathMax { // limits the open directories
+		return fmt.Errorf("the path that begins with %.100q: %w", path, unix.ENAMETOOLONG)
+	}
+	if err := context.Cause(ctx); err != nil {
+		return err
+	}
+	from, st, err := source.pin()
+	if err != nil {
+		return ignoreMissing(err)
+	}
+	defer from.Close()
 	switch st.Mode & unix.S_IFMT {
 	case unix.S_IFLNK:
-		return copyLink(fd, to, &st)
+		return copyLink(from, target, st)
 	case unix.S_IFDIR:
-		err = c.addDirectory(ctx, from, to)
+		err = c.addDirectory(ctx, from, target, path)
 	case unix.S_IFREG:
 		inode := [2]uint64{st.Dev, st.Ino}
 		if first := c.names[inode]; first != "" {
-			return os.Link(first, to)
+			return c.root.Link(first, path)
 		}
 		if st.Nlink > 1 {
-			c.names[inode] = to
+			c.names[inode] = path
 		}
-		err = copyContent(ctx, mounts.PathOf(from), to, st.Size)
+		err = copyContent(ctx, mounts.PathOf(from), target, st.Size)
 	default:
-		err = unix.Mknod(to, st.Mode, int(st.Rdev))
+		err = unix.Mknodat(int(target.dir.Fd()), target.name, st.Mode, int(st.Rdev))
 	}
 	if err != nil {
 		return err
 	}
-	// In this order: chown clears set-ID bits and capabilities.
-	return errors.Join(os.Chown(to, int(st.Uid), int(st.Gid)), copyExtendedAttributes(mounts.PathOf(from), to),
-		unix.Chmod(to, st.Mode&^unix.S_IFMT), unix.UtimesNano(to, []unix.Timespec{st.Atim, st.Mtim}))
+	return copyAttributes(from, target, st)
 }
 
-func (c treeCopy) addDirectory(ctx context.Context, from *os.File, to string) error {
-	if to != c.root {
-		// A name may come twice, first as a link. It must then fail, or the copy would follow that link.
-		if err := os.Mkdir(to, 0o700); err != nil {
-			return err
+func (c treeCopy) addDirectory(ctx context.Context, from *os.File, target entry, path string) error {
+	if path != "." {
+		if err := unix.Mkdirat(int(target.dir.Fd()), target.name, 0o700); err != nil {
+			return &os.PathError{Op: "mkdir", Path: path, Err: err}
 		}
 	}
+	to, err := openIn(target.dir, target.name)
+	if err != nil {
+		return err
+	}
+	defer to.Close()
 	dir, err := openIn(from, ".")
 	if err != nil {
 		return err
@@ -89,33 +112,49 @@ func (c treeCopy) addDirectory(ctx context.Context, from *os.File, to string) er
 			return err
 		}
 		for _, name := range names {
-			if err := c.add(ctx, entry{dir, name}, beneath.Path(to, name)); err != nil {
+			if err := c.add(ctx, entry{dir, name}, entry{to, name}, beneath.Path(path, name)); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-func copyLink(link int, to string, st *unix.Stat_t) error {
+func copyLink(link *os.File, to entry, st *unix.Stat_t) error {
 	target := make([]byte, unix.PathMax)
-	n, err := unix.Readlinkat(link, "", target)
+	n, err := unix.Readlinkat(int(link.Fd()), "", target)
 	if err != nil {
 		return os.NewSyscallError("readlink", err)
 	}
-	if err := os.Symlink(string(target[:n]), to); err != nil {
+	if err := unix.Symlinkat(string(target[:n]), int(to.dir.Fd()), to.name); err != nil {
+		return &os.PathError{Op: "symlink", Path: to.name, Err: err}
+	}
+	return os.NewSyscallError("chown", unix.Fchownat(int(to.dir.Fd()), to.name, int(st.Uid), int(st.Gid), unix.AT_SYMLINK_NOFOLLOW))
+}
+
+// copyAttributes gives a new file the attributes of from, whose state is st.
+func copyAttributes(from *os.File, target entry, st *unix.Stat_t) error {
+	f, present, err := target.pin()
+	if err != nil {
 		return err
 	}
-	return os.Lchown(to, int(st.Uid), int(st.Gid))
+	defer f.Close()
+	if present.Mode&unix.S_IFMT != st.Mode&unix.S_IFMT {
+		return fmt.Errorf("the copy of %q was replaced while it was written", target.name)
+	}
+	to := mounts.PathOf(f)
+	// In this order: chown clears set-ID bits and capabilities.
+	return errors.Join(os.Chown(to, int(st.Uid), int(st.Gid)), copyExtendedAttributes(mounts.PathOf(from), to),
+		unix.Chmod(to, st.Mode&^unix.S_IFMT), unix.UtimesNano(to, []unix.Timespec{st.Atim, st.Mtim}))
 }
 
 // copyContent creates a regular file. The kernel shares the blocks where the file system can.
-func copyContent(ctx context.Context, from, to string, size int64) (err error) {
+func copyContent(ctx context.Context, from string, to entry, size int64) (err error) {
 	in, err := os.Open(from)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	out, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	out, err := os.OpenFile(beneath.Join(mounts.PathOf(to.dir), to.name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
