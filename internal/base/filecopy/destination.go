@@ -57,7 +57,7 @@ func (d Destination) Unpack(archive io.Reader, warnings io.Writer) error {
 	if first.Typeflag == tar.TypeLink { // it would name a neighbour of the target
 		return errors.New("the archive begins with a hard link")
 	}
-	if u.root, err = os.OpenRoot(filepath.Dir(target)); err != nil {
+	if err := u.openRoot(filepath.Dir(target)); err != nil {
 		return err
 	}
 	defer u.root.Close()
@@ -69,17 +69,15 @@ func (d Destination) target(isDir bool) (string, error) {
 	if link := firstLink(d.Path); link != "" && !d.FollowLinks {
 		return "", fmt.Errorf("%s is a symbolic link, which an earlier copy may have made; remove it, or name the real path", link)
 	}
-	existing, err := filepath.EvalSymlinks(d.Path)
+	existing := d.resolved()
+	info, err := os.Stat(existing)
 	if errors.Is(err, fs.ErrNotExist) {
 		namesDir := strings.HasSuffix(strings.TrimSuffix(filepath.ToSlash(d.Path), "."), "/")
 		if d.Name == "" || namesDir && !isDir {
 			return "", fmt.Errorf("the directory %s does not exist; create it first", d.Path)
 		}
-		return filepath.Clean(d.Path), nil
-	} else if err != nil {
-		return "", err
+		return existing, nil
 	}
-	info, err := os.Stat(existing)
 	switch {
 	case err != nil:
 		return "", err
@@ -89,6 +87,23 @@ func (d Destination) target(isDir bool) (string, error) {
 		return "", fmt.Errorf("%s is neither a directory nor a regular file; choose another destination", d.Path)
 	}
 	return existing, nil
+}
+
+// resolved returns Path without the symbolic links that may be followed, as far as their targets exist.
+func (d Destination) resolved() string {
+	followed := d.Path
+	rest := ""
+	if !d.FollowLinks {
+		followed = filepath.Clean(d.Path)
+		for parent := filepath.Dir(followed); parent != "/" && parent != followed; parent = filepath.Dir(followed) {
+			rest = filepath.Join(filepath.Base(followed), rest)
+			followed = parent
+		}
+	}
+	if target, err := filepath.EvalSymlinks(followed); err == nil {
+		followed = target
+	}
+	return filepath.Join(followed, rest)
 }
 
 // firstLink returns the first part of a path that is a symbolic link, or "". The links in / belong to the system, as /tmp on macOS.
@@ -110,6 +125,7 @@ type unpacker struct {
 	archive  *tar.Reader
 	warnings io.Writer
 	root     *os.Root
+	rootPath string // for messages
 	// created has the new directories. They get their final attributes last, because they may be read-only.
 	created []directory
 }
@@ -119,12 +135,27 @@ type directory struct {
 	header *tar.Header
 }
 
+// openRoot sets root. A container that mounts a parent of the directory may have swapped in a link since the path was checked.
+func (u *unpacker) openRoot(path string) (err error) {
+	u.rootPath = path
+	if !u.FollowLinks {
+		dir, err := OpenResolved(path)
+		if err != nil {
+			return err
+		}
+		defer dir.Close()
+		path = PathOfDirectory(dir)
+	}
+	u.root, err = os.OpenRoot(path)
+	return err
+}
+
 func (u *unpacker) unpackTree(target string, h *tar.Header) error {
 	isNew, err := makeDir(target, os.Mkdir, os.Lstat)
 	if err != nil {
 		return err
 	}
-	if u.root, err = os.OpenRoot(target); err != nil {
+	if err := u.openRoot(target); err != nil {
 		return err
 	}
 	defer u.root.Close()
@@ -219,7 +250,7 @@ func (u *unpacker) unpackFile(name string, h *tar.Header) (err error) {
 		err = u.root.Rename(incomplete, name)
 	}
 	if err != nil {
-		return fmt.Errorf("write %s: %w", filepath.Join(u.root.Name(), name), err)
+		return fmt.Errorf("write %s: %w", filepath.Join(u.rootPath, name), err)
 	}
 	return nil
 }

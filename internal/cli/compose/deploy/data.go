@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/wherry-project/wherry/internal/base/filecopy"
 	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/docker"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
@@ -42,7 +43,7 @@ func (f fill) open() (*os.File, error) {
 	if f.location.Unknown { // the question has named no place
 		return os.Open(f.path)
 	}
-	return project.OpenResolved(f.location.Resolved)
+	return filecopy.OpenResolved(f.location.Resolved)
 }
 
 // decision is what the flags say about data that could be left behind.

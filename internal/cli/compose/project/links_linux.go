@@ -12,33 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/filter"
-	"github.com/wherry-project/wherry/internal/base/mounts"
 )
-
-// OpenResolved opens a path for reading, unless any part of it is a symbolic link. A pipe does not block it.
-func OpenResolved(path string) (*os.File, error) {
-	fd, err := openWithoutLinks(filepath.Clean(path), unix.O_RDONLY|unix.O_NONBLOCK)
-	if err != nil {
-		return nil, &fs.PathError{Op: "open without symbolic links", Path: path, Err: err}
-	}
-	return os.NewFile(uintptr(fd), path), nil
-}
-
-func openWithoutLinks(path string, flags int) (int, error) {
-	flags |= unix.O_NOFOLLOW | unix.O_CLOEXEC
-	if filepath.Dir(path) == path {
-		return unix.Open(path, flags, 0)
-	}
-	parent, err := openWithoutLinks(filepath.Dir(path), unix.O_PATH|unix.O_DIRECTORY)
-	if err != nil {
-		return -1, err
-	}
-	defer unix.Close(parent)
-	return unix.Openat(parent, filepath.Base(path), flags, 0)
-}
-
-// pathOfDirectory returns a path that leads to an open directory, even if its name is given to another.
-func pathOfDirectory(dir *os.File) string { return mounts.PathOf(dir) + "/" }
 
 const (
 	// maxLinks is the number of symbolic links that Linux follows in a path.

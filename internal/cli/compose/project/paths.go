@@ -138,7 +138,7 @@ func describe(path string, read bool) Path {
 // readDirectory returns the files below dir, and reports whether they are small. It follows no symbolic link, which could
 // lead to a file that the project does not name.
 func readDirectory(dir string) (files []File, small bool) {
-	top, err := OpenResolved(dir)
+	top, err := filecopy.OpenResolved(dir)
 	if err != nil {
 		return nil, false
 	}
@@ -146,7 +146,7 @@ func readDirectory(dir string) (files []File, small bool) {
 	room := maxBytes
 	entries := 0
 	tooMuch := errors.New("not small")
-	err = filecopy.Walk(pathOfDirectory(top), func(e filecopy.Entry) error {
+	err = filecopy.Walk(filecopy.PathOfDirectory(top), func(e filecopy.Entry) error {
 		entries++
 		switch {
 		case entries > maxEntries || strings.HasPrefix(e.Name, ".."): // a Secret's volume reserves such names
@@ -174,7 +174,7 @@ func readDirectory(dir string) (files []File, small bool) {
 
 // readFile is readOpened for a path without symbolic links.
 func readFile(path, name string, limit int) (File, bool) {
-	f, err := OpenResolved(path)
+	f, err := filecopy.OpenResolved(path)
 	if err != nil {
 		return File{}, false
 	}
