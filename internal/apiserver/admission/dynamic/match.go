@@ -69,7 +69,7 @@ func (m *matcher) inNamespace(r *request) (bool, error) {
 	if m.namespaces.Empty() {
 		return true, nil
 	}
-	if r.attributes.GetResource().Resource == namespaces {
+	if r.isForNamespace() {
 		// As in Kubernetes, a write to a subresource cannot avoid its review by changing the labels.
 		if r.Object != nil && r.Subresource == "" {
 			return selects(m.namespaces, r.Object), nil

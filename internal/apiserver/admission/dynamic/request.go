@@ -160,10 +160,13 @@ func (r *request) versioned(ctx context.Context, v view) (*admission.VersionedAt
 	return out, nil
 }
 
+// isForNamespace reports whether the object is a Namespace. A custom resource may have the same plural in its own group.
+func (r *request) isForNamespace() bool { return r.Requested.KeyResource() == namespaces }
+
 // namespace returns the object's Namespace, or nil for a cluster-scoped object.
 func (r *request) namespace() (*corev1.Namespace, error) {
 	name := r.attributes.GetNamespace()
-	if name == "" || r.attributes.GetResource().Resource == namespaces {
+	if name == "" || r.isForNamespace() {
 		return nil, nil
 	}
 	return store.Get[*corev1.Namespace](r.Snapshot, api.Key{Resource: namespaces, Name: name})
