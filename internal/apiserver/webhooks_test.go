@@ -188,6 +188,34 @@ func TestWebhookMovesNoObjectToAnotherNamespace(t *testing.T) {
 	}
 }
 
+// TestSecondRoundIsChecked checks that the webhook of one namespace gets no more in its second call than in its first.
+func TestSecondRoundIsChecked(t *testing.T) {
+	const claim = `{metadata: {name: c}, spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu}}]}}}`
+	for _, c := range []struct{ resource, object, patch, want string }{
+		{"pods", aPod, `[{"op": "add", "path": "/spec/priority", "value": 2000001000}]`, "value of priority"},
+		{
+			"resourceclaims.resource.k8s.io", claim,
+			`[{"op": "add", "path": "/spec/devices/requests/0/exactly/adminAccess", "value": true}]`, "admin access",
+		},
+	} {
+		t.Run(c.resource, func(t *testing.T) {
+			h := withHooks(t)
+			h.install(mutating, "a", everything, `reinvocationPolicy: IfNeeded`)
+			h.install(mutating, "b", everything, "")
+			h.answers["a"] = func(q *admissionv1.AdmissionRequest) *admissionv1.AdmissionResponse {
+				if !strings.Contains(string(q.Object.Raw), "second-round") {
+					return &admissionv1.AdmissionResponse{Allowed: true}
+				}
+				return patching(c.patch)(q)
+			}
+			h.answers["b"] = patching(`[{"op": "add", "path": "/metadata/labels", "value": {"second-round": "true"}}]`)
+			if _, err := h.create(c.resource, "demo", c.object); err == nil || !strings.Contains(err.Error(), c.want) {
+				t.Errorf("create: %v, want an error about %q", err, c.want)
+			}
+		})
+	}
+}
+
 // TestWebhookRefuses checks the errors that clients get.
 func TestWebhookRefuses(t *testing.T) {
 	h := withHooks(t)

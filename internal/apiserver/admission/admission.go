@@ -12,6 +12,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -81,6 +82,8 @@ type Plugin struct {
 	Wanted func(r *Request) bool
 	// Once means that the plug-in judges what the client sent, so Repeat skips it.
 	Once bool
+	// Defaults means that the plug-in adds what the last round of mutation may remove again, so Checks omits it.
+	Defaults bool
 }
 
 // Chain runs plug-ins in order and stops at the first error.
@@ -91,23 +94,23 @@ func BuiltIn() Chain {
 	return Chain{
 		{Name: "NamespaceLifecycle", Admit: Only(namespaceLifecycle)},
 		{Name: "ControllerState", Admit: Only(preserveState), Once: true},
-		{Name: "DefaultResources", Admit: Only(defaultResources)},
+		{Name: "DefaultResources", Admit: Only(defaultResources), Defaults: true},
 		{Name: "NodeRestriction", Admit: Only(RestrictNode), Once: true},
 		{Name: "IngressdRestriction", Admit: Only(restrictIngressd), Once: true},
-		{Name: "DefaultTolerationSeconds", Admit: Only(defaultTolerations)},
-		{Name: "ServiceAccount", Admit: Only(serviceAccount)},
+		{Name: "DefaultTolerationSeconds", Admit: Only(defaultTolerations), Defaults: true},
+		{Name: "ServiceAccount", Admit: Only(serviceAccount), Defaults: true},
 		{Name: "Priority", Admit: Only(priority)},
 		{Name: "RuntimeClass", Admit: Only(runtimeClass)},
-		{Name: "PodTopologyLabels", Admit: Only(topologyLabels)},
-		{Name: "TaintNodesByCondition", Admit: Only(taintNewNode)},
-		{Name: "DefaultStorageClass", Admit: Only(defaultStorageClass)},
+		{Name: "PodTopologyLabels", Admit: Only(topologyLabels), Defaults: true},
+		{Name: "TaintNodesByCondition", Admit: Only(taintNewNode), Defaults: true},
+		{Name: "DefaultStorageClass", Admit: Only(defaultStorageClass), Defaults: true},
 		{Name: "StorageObjectInUseProtection", Admit: Only(protectVolumes)},
 		{Name: "PersistentVolumeClaimResize", Admit: Only(growClaim)},
 		{Name: "VolumeTransfer", Admit: Only(authorizeTransfer)},
 		{Name: "VolumeSnapshotCharge", Admit: Only(chargeSnapshot)},
 		{Name: "DeviceProtection", Admit: Only(protectDevices)},
 		{Name: "ResourceClaimCharge", Admit: Only(chargeClaim)},
-		{Name: "DefaultIngressClass", Admit: Only(defaultIngressClass)},
+		{Name: "DefaultIngressClass", Admit: Only(defaultIngressClass), Defaults: true},
 		{Name: "ClusterSettings", Admit: Only(clusterSettings)},
 		{Name: "CertificateRequester", Admit: Only(requester)},
 		{Name: "CertificateApproval", Admit: Only(approver)},
@@ -158,6 +161,11 @@ func (c Chain) Repeat(r *Request) error {
 		}
 	}
 	return nil
+}
+
+// Checks returns the plug-ins whose rules no webhook or policy may override.
+func (c Chain) Checks() Chain {
+	return filter.Slice(c, func(p Plugin) bool { return !p.Defaults })
 }
 
 // Annotate adds an annotation to the request's entry in the audit log.

@@ -71,13 +71,17 @@ func (p *Plugins) mutate(ctx context.Context, r *own.Request) error {
 				step.rounds.output = obj.DeepCopyObject()
 			}
 		}
-		if !changed || round > 0 {
+		if !changed {
 			return nil
 		}
 		if r.Object == nil {
 			continue // the built-in plug-ins do not mutate bodies
 		}
-		if err := own.BuiltIn().Repeat(r); err != nil {
+		builtIn := own.BuiltIn()
+		if round > 0 {
+			builtIn = builtIn.Checks()
+		}
+		if err := builtIn.Repeat(r); err != nil {
 			return err
 		}
 	}
