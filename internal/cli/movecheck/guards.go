@@ -38,6 +38,8 @@ type guard struct {
 	// the redirect to its login page itself.
 	server   string
 	forwards bool
+	// headers has the names of the headers that the application gets from the authentication server, and never from the client.
+	headers []string
 }
 
 // isComparable reports whether enough is known of the guard to accept a replacement.
@@ -79,6 +81,14 @@ func guardsOrUnknown(source, config string) []guard {
 		return list
 	}
 	return []guard{{kind: unknown, source: source}}
+}
+
+// withHeaders sets the headers of the guards in a list, and returns the list.
+func withHeaders(list []guard, headers []string) []guard {
+	for i := range list {
+		list[i].headers = headers
+	}
+	return list
 }
 
 // listGuards returns the guard for a list of networks, unless the list refuses nobody. An entry may have commas.

@@ -138,7 +138,7 @@ func securityGuards(o *object) (list []guard) {
 		list = append(list, guard{kind: filter, source: source})
 	}
 	if has(spec, "oidc", "jwt", "basicAuth", "apiKeyAuth") || has(spec, "extAuth") && !asksFilter {
-		list = append(list, guard{kind: login, source: source})
+		list = append(list, guard{kind: login, source: source, headers: texts(spec, "extAuth.http.headersToBackend")})
 	}
 	byAction := map[string][]string{}
 	for _, rule := range at(spec, "authorization.rules") {

@@ -261,7 +261,11 @@ func proxyGuards(r *route, proxies []*proxy) (list []guard) {
 				auth-secret client-ca oauth plugins`)
 			isSwitch := isOneOf(key, "allow-snippet-annotations enable-snippets snippets snippets-filters disable-config-snippets")
 			if isDefault && !isSwitch && value != "" && value != "false" && !r.overrides(key) {
-				list = append(list, settingGuards("the option "+key+" of "+p.String(), key, value)...)
+				guards := settingGuards("the option "+key+" of "+p.String(), key, value)
+				if key == "global-auth-url" {
+					guards = withHeaders(guards, splitList(p.options["global-auth-response-headers"]))
+				}
+				list = append(list, guards...)
 			}
 		}
 	}

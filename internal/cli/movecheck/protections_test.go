@@ -286,3 +286,31 @@ func TestAllowListBesideAnOpenWebhook(t *testing.T) {
 		{"the port for HTTPS", withFlag("--https-port=8443"), Open, ""},
 	})
 }
+
+// An application may trust the headers that its authentication server sets. Unless the replacement names them, any client can send them.
+func TestLoginIsReplacedOnlyWithItsHeaders(t *testing.T) {
+	traefik := func(middleware string) string {
+		return ingress("app", "traefik", "/", traefikRouter+"middlewares: "+middleware+", APP")
+	}
+	const forwardAuth = "forwardAuth: {authResponseHeaders: [Remote-User, Remote-Groups]}"
+	for _, tt := range []struct{ name, manifests string }{
+		{"Traefik's object", manifest("traefik.io/v1alpha1/Middleware", "x", forwardAuth) + traefik("default-x@kubernetescrd")},
+		{"Traefik's file", workload("image: traefik", "volumes: [{name: v, configMap: {name: c}}]") +
+			manifest("v1/ConfigMap", "c", "a.yml: 'http: {middlewares: {x: {"+forwardAuth+"}}}'") + traefik("x@file")},
+		{"nginx", nginxWith("global-auth-url: 'http://sso/', global-auth-response-headers: 'Remote-User, Remote-Groups'", "")},
+		{"Envoy", envoy("SecurityPolicy", onRoute, "extAuth: {http: {headersToBackend: [Remote-User, Remote-Groups]}}")},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			const remedy = "auth-response-headers: Remote-User,Remote-Groups"
+			with := func(annotations string) string { return annotate(tt.manifests, "APP", annotations) }
+			const headers = withLogin + ", " + nginx + "auth-response-headers: "
+			expectFindings(t, []findingCase{
+				{"no login", with(""), Open, remedy},
+				{"no headers", with(withLogin), Open, remedy},
+				{"one header", with(headers + "Remote-User"), Open, remedy},
+				{"both headers", with(headers + "'remote-groups, remote-user'"), Open, ""},
+				{"passwords", with(nginx + "auth-type: basic, " + nginx + "auth-secret: s"), Open, ""},
+			})
+		})
+	}
+}

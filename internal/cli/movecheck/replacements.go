@@ -95,6 +95,13 @@ func (r *route) hasLogin() bool {
 	return len(r.annotated("auth-url auth-secret")) > 0 || len(rules) > 0 && !slices.ContainsFunc(rules, isOpen)
 }
 
+// passesOneOf reports whether a route with auth-url would pass a client's own value of one of some headers to the application.
+func (r *route) passesOneOf(headers []string) bool {
+	replaced := splitList(strings.ToLower(strings.Join(r.annotated("auth-response-headers"), ",")))
+	passes := func(name string) bool { return !slices.Contains(replaced, strings.ToLower(name)) }
+	return len(r.annotated("auth-url")) > 0 && slices.ContainsFunc(headers, passes)
+}
+
 func (r *route) demandsCertificate() bool {
 	if r.gateway == nil || r.protocol != "HTTPS" {
 		return false
@@ -117,7 +124,7 @@ func (r *route) isProtected() bool {
 func (r *route) replaces(g guard) bool {
 	switch g.kind {
 	case login:
-		return r.hasLogin()
+		return r.hasLogin() && !r.passesOneOf(g.headers)
 	case certificate:
 		return r.demandsCertificate()
 	case allowList, private:
@@ -150,7 +157,7 @@ func (r *route) remedy(g guard) string {
 	}
 	switch g.kind {
 	case login:
-		return annotate + loginAnnotations(g)
+		return annotate + loginAnnotations(g) + headersAnnotation(g)
 	case certificate:
 		return "serve it only by HTTPS listeners of a Gateway with spec.tls.frontend"
 	case allowList, private:
@@ -170,4 +177,11 @@ func loginAnnotations(g guard) string {
 		return "auth-url: " + server.Redacted() + ` and wherry.dev/auth-forward: "true"`
 	}
 	return "auth-url: " + server.Redacted() + " and its auth-signin"
+}
+
+func headersAnnotation(g guard) string {
+	if len(g.headers) == 0 {
+		return ""
+	}
+	return "; with auth-url, add auth-response-headers: " + strings.Join(g.headers, ",") + ", or clients can forge these headers"
 }

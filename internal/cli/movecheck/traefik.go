@@ -169,9 +169,10 @@ func (t *traefik) middlewares(names []string) (list []guard) {
 // fileMiddleware returns the guards of a middleware that is no object.
 func (t *traefik) fileMiddleware(name string) (list []guard) {
 	prefix := "http.middlewares." + strings.ToLower(strings.TrimSuffix(name, "@file")) + "."
-	var keys []string
+	var keys, headers []string
 	for _, p := range t.proxies {
 		keys = append(keys, p.keys(prefix)...)
+		headers = append(headers, splitList(p.options[prefix+"forwardauth.authresponseheaders"])...)
 	}
 	if len(keys) == 0 {
 		return []guard{{kind: unknown, source: "the middleware " + name + ", which was not read"}}
@@ -185,7 +186,7 @@ func (t *traefik) fileMiddleware(name string) (list []guard) {
 			list = append(list, guardsOrUnknown("the middleware "+name, kind)...)
 		}
 	}
-	return list
+	return withHeaders(list, headers)
 }
 
 // middlewareGuards does not follow chains.
@@ -196,7 +197,8 @@ func middlewareGuards(o *object) (list []guard) {
 			list = append(list, guard{kind: unknown, source: o.String()})
 		case kind == "chain", isOneOf(strings.ToLower(kind), harmlessMiddlewares):
 		case kind == "forwardAuth":
-			list = append(list, guard{kind: login, source: o.String(), server: text(config, "address"), forwards: true})
+			headers := texts(config, "authResponseHeaders")
+			list = append(list, guard{kind: login, source: o.String(), server: text(config, "address"), forwards: true, headers: headers})
 		case has(config, "sourceRange"):
 			list = append(list, listGuards(allowList, o.String(), texts(config, "sourceRange")...)...)
 		case kind == "plugin": // its name says more than its options, which have keys and lists for other purposes
