@@ -57,18 +57,41 @@ func (s *survey) checkClasses() {
 }
 
 // checkTunnel reports the lists of addresses that would see a tunnel instead of its clients.
-func (s *survey) checkTunnel(r *route) {
+func (s *survey) checkTunnel(r *route, guards []guard) {
 	if len(s.settings.Ingress.TrustedProxies.Prefixes()) > 0 || len(r.annotated(allowNames+" "+denyName)) == 0 {
 		return
 	}
-	detects := func(o *object) bool {
-		return has(o.spec(), "clientIPDetection", "proxyProtocol", "enableProxyProtocol")
-	}
-	byPolicy := r.gateway != nil && slices.ContainsFunc(s.extensions, detects)
-	if byPolicy || slices.ContainsFunc(proxiesOf(s.proxies, r), (*proxy).isBehindProxy) {
+	byPolicy := r.gateway != nil && slices.ContainsFunc(s.extensions, detectsClients)
+	byOthers := s.joinsOthers(r, guards) && s.hasTunnel()
+	if byPolicy || byOthers || slices.ContainsFunc(proxiesOf(s.proxies, r), (*proxy).isBehindProxy) {
 		s.report.add(Open, r, "its list of addresses would see the tunnel or proxy in front, and not the client; first put that proxy "+
 			"into the setting ingress-trusted-proxies")
 	}
+}
+
+// detectsClients reports whether a policy takes the client's address from a proxy in front.
+func detectsClients(o *object) bool {
+	return has(o.spec(), "clientIPDetection", "proxyProtocol", "enableProxyProtocol")
+}
+
+// joinsOthers reports whether a route would get the clients of a Gateway, or of another class or entry point.
+func (s *survey) joinsOthers(r *route, guards []guard) bool {
+	if r.gateway != nil {
+		return false
+	}
+	entrance := s.entrance(r.class)
+	onGateway := strings.Contains(entrance, "/")
+	wasPrivate := slices.ContainsFunc(guards, func(g guard) bool { return g.kind == private })
+	return onGateway || wasPrivate || slices.ContainsFunc(s.routes, func(other *route) bool {
+		return other.gateway == nil && other.className != r.className && s.entrance(other.class) == entrance
+	})
+}
+
+// hasTunnel reports whether the input shows a tunnel or a proxy in front of any route.
+func (s *survey) hasTunnel() bool {
+	runsTunnel := func(o *object) bool { return tunnels.container(o) != nil }
+	return slices.ContainsFunc(s.objects, runsTunnel) || slices.ContainsFunc(s.extensions, detectsClients) ||
+		slices.ContainsFunc(s.proxies, (*proxy).isBehindProxy)
 }
 
 // checkPaths reports the protected paths that would match less than before, and so leave requests to a less protected Ingress.

@@ -62,6 +62,9 @@ var programs = []program{
 	{"NVIDIA's GPU Operator", "nvidia/gpu-operator", "", "", CannotRun, "it needs containerd; use the device plug-in with CDI"},
 }
 
+// tunnels has the images whose pods bring requests from the Internet. They stay, so they are not among the programs.
+var tunnels = program{images: "cloudflared fosrl/newt frpc rathole inlets-pro"}
+
 // programOf returns the program to which a workload or a custom object belongs, or nil.
 func programOf(o *object) *program {
 	for i := range programs {

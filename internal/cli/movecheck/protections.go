@@ -37,12 +37,13 @@ func checkProtections(c *cluster, routes []*route, r *report) {
 		used:       map[string]bool{},
 	}
 	for _, rt := range routes {
-		for _, g := range s.guards(rt) {
+		guards := s.guards(rt)
+		for _, g := range guards {
 			s.used[g.source] = true
 			s.checkGuard(rt, g)
 		}
 		s.checkController(rt)
-		s.checkTunnel(rt)
+		s.checkTunnel(rt, guards)
 		s.checkPaths(rt)
 	}
 	s.checkUnused()

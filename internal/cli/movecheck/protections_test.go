@@ -314,3 +314,31 @@ func TestLoginIsReplacedOnlyWithItsHeaders(t *testing.T) {
 		})
 	}
 }
+
+// The tunnel of a public class reaches every class at the same address, and its pod is in the usual list of private networks.
+func TestAllowListSeesTheTunnelOfAnotherClass(t *testing.T) {
+	const privateNetworks = nginx + "allowlist-source-range: '10.0.0.0/8,192.168.0.0/16'"
+	classes := func(annotations string) string {
+		return ingress("a", "internal", "/a/", privateNetworks) + ingress("b", "external", "/b/", "") +
+			ingressClass("internal", "k8s.io/internal", annotations) + ingressClass("external", "k8s.io/external", "")
+	}
+	external := workload("image: ingress-nginx/controller, args: [--ingress-class=external, --configmap=default/c]", "") +
+		manifest("v1/ConfigMap", "c", "use-forwarded-headers: 'true'")
+	tunnel := workload("image: 'docker.io/cloudflare/cloudflared:2026.1.0'", "")
+	entryPoints := ingress("a", "traefik", "/a/", traefikRouter+"entrypoints: lan, "+privateNetworks) +
+		ingress("b", "traefik", "/b/", traefikRouter+"entrypoints: public")
+	sharedGateway := envoy("ClientTrafficPolicy", onGateway, "clientIPDetection: {}") + ingress("a", "internal", "/a/", privateNetworks) +
+		ingressClass("internal", "k8s.io/internal", "wherry.dev/gateway: default/main")
+	trusted := manifest("v1/ConfigMap", "wherry, namespace: kube-system", "ingress-trusted-proxies: 10.244.0.0/16")
+	const want = "default/a (a.test): its list of addresses would see the tunnel"
+	expectFindings(t, []findingCase{
+		{"the other controller trusts a proxy", classes("") + external, Open, want},
+		{"a tunnel's workload", classes("") + tunnel, Open, want},
+		{"another entry point", entryPoints + tunnel, Open, want},
+		{"a Gateway's address", sharedGateway, Open, want},
+		{"no tunnel", classes(""), Open, ""},
+		{"an address of its own", classes("metallb.io/loadBalancerIPs: 10.1.0.9") + external, Open, ""},
+		{"trusted tunnel", classes("") + tunnel + trusted, Open, ""},
+		{"nothing is joined", ingress("a", "nginx", "/a/", privateNetworks) + ingress("b", "nginx", "/b/", "") + tunnel, Open, ""},
+	})
+}
