@@ -342,3 +342,22 @@ func TestAllowListSeesTheTunnelOfAnotherClass(t *testing.T) {
 		{"nothing is joined", ingress("a", "nginx", "/a/", privateNetworks) + ingress("b", "nginx", "/b/", "") + tunnel, Open, ""},
 	})
 }
+
+// Classes are not the only way to keep private routes from the proxy that faces the Internet.
+func TestRoutesThatAProxyLeavesOut(t *testing.T) {
+	with := func(image, flag string) string {
+		return workload("image: "+image+", args: ['"+flag+"']", "") + ingress("a", "null", "/", "")
+	}
+	beside := func(entryPoint string) string {
+		return ingress("a", "traefik", "/a", traefikRouter+"entrypoints: websecure") +
+			ingress("b", "traefik", "/b", traefikRouter+"entrypoints: "+entryPoint)
+	}
+	const want = "serves only the routes"
+	expectFindings(t, []findingCase{
+		{"Traefik's labels", with("traefik", "--providers.kubernetescrd.labelSelector=traffic=external"), NotChecked, want},
+		{"Traefik's namespaces", with("traefik", "--providers.kubernetesingress.namespaces=dmz"), NotChecked, want},
+		{"nginx's namespaces", with("ingress-nginx/controller", "--watch-namespace-selector=zone=dmz"), NotChecked, want},
+		{"entry point of a tunnel", beside("cloudflared"), Open, "default/a (a.test): has a private address"},
+		{"entry point of a DMZ", beside("dmz"), Open, "default/a (a.test): has a private address"},
+	})
+}

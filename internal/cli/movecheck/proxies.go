@@ -42,6 +42,7 @@ func findProxies(c *cluster, r *report) (list []*proxy) {
 		case "Kong", "APISIX", "Contour":
 			r.add(NotChecked, p, "its configuration is not read, and may protect all its routes; look at it yourself")
 		}
+		p.checkScope(r)
 		if len(p.services) == 0 && !p.isOnLAN() {
 			r.add(NotChecked, "the Service of "+p.String(), "was not read, and may limit the clients; add it to the input")
 		}
@@ -80,6 +81,18 @@ func (p *proxy) set(key string, tree any) {
 		}
 		if !isObject {
 			p.options[key] = strings.TrimPrefix(p.options[key]+","+fmt.Sprint(value), ",")
+		}
+	}
+}
+
+// checkScope reports a proxy that takes its routes by labels or namespaces. The routes that it leaves out may be private.
+func (p *proxy) checkScope(r *report) {
+	for _, key := range p.keys("") {
+		limits := isOneOf(key, `watch-namespace watch-namespace-selector providers.kubernetescrd.labelselector
+			providers.kubernetescrd.namespaces providers.kubernetesingress.labelselector providers.kubernetesingress.namespaces`)
+		if limits && p.options[key] != "" {
+			r.add(NotChecked, p, "serves only the routes that its option %s selects, and Wherry would serve the others at the same "+
+				"address; give private routes an IngressClass with its own address, or an allow list", key)
 		}
 	}
 }

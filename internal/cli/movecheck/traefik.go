@@ -100,7 +100,8 @@ func (t *traefik) entryPointGuards(r *route, all []*route) []guard {
 	for _, other := range all {
 		list := other.entryPoints()
 		for _, name := range list {
-			isFurther := slices.ContainsFunc(list, isUsual) && !isUsual(name) && !isPrivate(name) && !slices.Contains(names, name)
+			mayPublish := slices.ContainsFunc(list, isUsual) || mentions(name, "tunnel cloudflare dmz")
+			isFurther := mayPublish && !isUsual(name) && !isPrivate(name) && !slices.Contains(names, name)
 			if isFurther || isPublic(name) {
 				return []guard{{kind: private, source: source + ", which the clients of " + name + " do not reach"}}
 			}
