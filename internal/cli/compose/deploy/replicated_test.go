@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"google.golang.org/grpc"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
@@ -183,5 +184,26 @@ func TestTaintedNodeChoosesNoImage(t *testing.T) {
 	changesPods := func(entry string) bool { return !strings.Contains(entry, "configmaps") }
 	if log := w.up(site, UpOptions{}); slices.ContainsFunc(log, changesPods) {
 		t.Errorf("after a lie of the tainted node, up has written %q", log)
+	}
+}
+
+func TestTaintedNodeGetsNoLoginAndNoData(t *testing.T) {
+	t.Parallel()
+	taint := func(w *fixture, key string) {
+		spec := "spec: {taints: [{key: " + key + ", effect: NoExecute}]}, "
+		w.put(strings.Replace(nodeManifest("n1", holdsReplicas), "status:", spec+"status:", 1))
+	}
+	const before = "services: {web: {image: app, restart: always}}"
+	const after = "services: {web: {image: private, restart: always, volumes: ['data:/data']}}\nvolumes: {data: {}}"
+	for _, o := range []UpOptions{{Import: []string{All}}, {Import: []string{All}, Replicated: new(true)}} {
+		w := replicatingFixture(t)
+		w.up(before, UpOptions{Node: "n1"})
+		w.Host = HostID{}
+		w.dockerHas("shop_data")
+		taint(w, corev1.TaintNodeNotReady) // it outlasts a reboot by a moment
+		w.up(before, UpOptions{})
+		taint(w, "untrusted")
+		w.refused(w.tryUp(after, o), "node n1 has the taint untrusted", "--node")
+		w.up(before, UpOptions{Node: "n1"})
 	}
 }

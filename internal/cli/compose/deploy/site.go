@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/settings"
 )
 
@@ -47,6 +49,11 @@ func (p *sitePlan) chooseNodes(ctx context.Context, r *request) (err error) {
 	if err != nil && !standsIn {
 		return err
 	}
+	if !standsIn && r.options.Node == "" && !r.Host.is(p.node) {
+		if err := checkTrusted(p.node); err != nil {
+			return err
+		}
+	}
 	architecture := r.record.Architecture
 	// The first candidate gets the user's credentials, and chooses the images that the other nodes run.
 	var plain placement.Needs
@@ -73,6 +80,18 @@ func (p *sitePlan) chooseNodes(ctx context.Context, r *request) (err error) {
 			p.home, architecture)
 	}
 	p.node = p.candidates[0]
+	return nil
+}
+
+// checkTrusted refuses a node with an administrator's NoExecute taint. The node would get the user's logins and the data of new
+// volumes, although it can run no service.
+func checkTrusted(n *corev1.Node) error {
+	for _, t := range n.Spec.Taints {
+		if t.Effect == corev1.TaintEffectNoExecute && !slices.Contains(assignment.ConditionTaints(), t.Key) {
+			return fmt.Errorf("node %s has the taint %s, which evicts the services: remove the taint, or choose a node with --node",
+				n.Name, t.Key)
+		}
+	}
 	return nil
 }
 
