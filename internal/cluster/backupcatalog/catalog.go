@@ -3,6 +3,7 @@ package backupcatalog
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -115,7 +116,7 @@ func (c *Catalog) attachVolumes(s *store.Snapshot) error {
 		}
 		e := open[v.UID]
 		if e == nil {
-			e = &Entry{Series: Series{Name: c.unusedName(s, claim.Namespace, claim.Name, v.UID), VolumeUID: v.UID}}
+			e = &Entry{Series: Series{Name: c.unusedName(claim.Namespace, claim.Name, v.UID), VolumeUID: v.UID}}
 			c.Entries = append(c.Entries, e)
 		}
 		c.attach(e, v, claim)
@@ -140,14 +141,18 @@ func claimOf(s *store.Snapshot, v *corev1.PersistentVolume) *corev1.PersistentVo
 	return claim
 }
 
-// unusedName returns the name for the next series of a volume.
-func (c *Catalog) unusedName(s *store.Snapshot, namespace, label string, uid types.UID) string {
-	for n := 1; ; n++ {
-		name := fmt.Sprintf("%s_%.100s_%s_%d", namespace, label, uid, n)
-		if _, taken := s.Get(c.Key(name)); !taken {
-			return name
+// unusedName returns the name for the next series of a volume. It never fills the gap of a forgotten series: the name determines
+// the password, which a former node knows.
+func (c *Catalog) unusedName(namespace, label string, uid types.UID) string {
+	prefix := fmt.Sprintf("%s_%.100s_%s_", namespace, label, uid)
+	last := 0
+	for _, e := range c.Data() {
+		if number, ofVolume := strings.CutPrefix(e.Name, prefix); ofVolume && e.Stored {
+			n, _ := strconv.Atoi(number) // this function has written it
+			last = max(last, n)
 		}
 	}
+	return prefix + strconv.Itoa(last+1)
 }
 
 // attach makes e the current series of a volume, with the cluster's schedules.

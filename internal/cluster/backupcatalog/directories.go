@@ -133,7 +133,7 @@ func (c *Catalog) newSeries(s *store.Snapshot, at HostPath, pod *corev1.Pod) Ser
 	series.VolumeUID = types.UID(hex.EncodeToString(sum[:12]))
 	isSeparator := func(r rune) bool { return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyz0123456789", r) }
 	label := strings.Join(strings.FieldsFunc(strings.ToLower(series.DataName()), isSeparator), "-")
-	series.Name = c.unusedName(s, at.Namespace, label, series.VolumeUID)
+	series.Name = c.unusedName(at.Namespace, label, series.VolumeUID)
 	return series
 }
 

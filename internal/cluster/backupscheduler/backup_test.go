@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
@@ -222,4 +223,22 @@ func TestDrill(t *testing.T) {
 			b.equal("it has succeeded", !t.Succeeded.IsZero(), c.failure == "")
 		})
 	}
+}
+
+func TestNewSeriesGetsNoFormerPassword(t *testing.T) {
+	run(t, "after the first series was forgotten", func(b *bed) {
+		current := func() string {
+			entries := b.view().Claims()
+			return entries[slices.IndexFunc(entries, (*backupcatalog.Entry).Current)].Name
+		}
+		first := b.addClaim("data", "n1")
+		b.do(view.register, first)
+		b.request(wherryv1.BackupTask_BACKUP_TASK_CLOSE, first)
+		second := current()
+		b.request(wherryv1.BackupTask_BACKUP_TASK_CLOSE, second)
+		b.do(view.forget, first)
+		if third := current(); b.view().Password(third) == b.view().Password(first) {
+			b.Errorf("series %s has the password of a forgotten series, which a former node knows", third)
+		}
+	})
 }
