@@ -83,8 +83,8 @@ func (p *sitePlan) chooseNodes(ctx context.Context, r *request) (err error) {
 	return nil
 }
 
-// checkTrusted refuses a node with an administrator's NoExecute taint. The node would get the user's logins and the data of new
-// volumes, although it can run no service.
+// checkTrusted refuses a node with an administrator's NoExecute taint. The node would get the user's credentials and the data of
+// new volumes, although it can run no service.
 func checkTrusted(n *corev1.Node) error {
 	for _, t := range n.Spec.Taints {
 		if t.Effect == corev1.TaintEffectNoExecute && !slices.Contains(assignment.ConditionTaints(), t.Key) {
