@@ -203,8 +203,8 @@ func (a *authenticator) authResponse() (*http.Response, error) {
 // authHeader returns the client's headers, and a description of the request in the dialects of nginx and Traefik.
 func (a *authenticator) authHeader() http.Header {
 	h := a.req.in.Header.Clone()
-	for name := range strings.SplitSeq(strings.Join(h["Connection"], ","), ",") {
-		h.Del(strings.TrimSpace(name)) // the backend will not get it either
+	for name := range connectionNames(a.req.in.Header) {
+		h.Del(name) // the backend will not get it either
 	}
 	for _, name := range hopByHop {
 		h.Del(name)

@@ -160,3 +160,25 @@ func TestPrivateDestinationsAreRefused(t *testing.T) {
 		equal(t, address, checkDestination(address) == nil, allowed)
 	}
 }
+
+func TestConnectionHidesNoHeaderFromTheAuthServer(t *testing.T) {
+	b := newBed(t)
+	r := rule("/", b.echo("app"))
+	r.ExternalAuth = &routing.ExternalAuth{URL: "http://" + b.endpoint(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("X-Area") == "admin" {
+			w.WriteHeader(http.StatusForbidden)
+		}
+	})}
+	b.serveRules(r)
+	for _, c := range []struct{ connection, want string }{
+		{"keep-alive", "403"},
+		{"keep-alive,\tX-Area", "app"},
+		{"\u00a0X-Area", "403"},
+		{"X-Area\u0085", "403"},
+	} {
+		a := b.get("http://a.test/", "X-Area: admin", "Connection: "+c.connection)
+		if got, area := a.result(), a.seen.Header.Get("X-Area"); got != c.want || area != "" {
+			t.Errorf("Connection %q: got %s with X-Area %q at the backend, want %s without it", c.connection, got, area, c.want)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"cmp"
+	"iter"
 	"net/http"
 	"net/netip"
 	"net/textproto"
@@ -54,6 +55,17 @@ func normaliseHTTP2(h http.Header) {
 
 // hopByHop has the headers that concern only the connection to the proxy.
 var hopByHop = []string{"Connection", "Upgrade", "Keep-Alive", "Te", "Expect", "Proxy-Authorization", "Proxy-Connection"}
+
+// connectionNames yields the names in the header Connection exactly as ReverseProxy reads them, which trims only ASCII space.
+func connectionNames(h http.Header) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for name := range strings.SplitSeq(strings.Join(h["Connection"], ","), ",") {
+			if !yield(textproto.TrimString(name)) {
+				return
+			}
+		}
+	}
+}
 
 // isForwarding reports whether backends take a header for a proxy's statement about the request.
 func isForwarding(name string) bool {

@@ -277,8 +277,8 @@ func unclearFields(r *http.Request, fromProxy bool) map[fieldName]bool {
 		fields[name] = repeated || unclear
 	}
 	upgrades := false
-	for name := range strings.SplitSeq(strings.Join(r.Header["Connection"], ","), ",") {
-		name = cgiName(strings.TrimSpace(name))
+	for name := range connectionNames(r.Header) {
+		name = cgiName(name)
 		if name == "upgrade" {
 			upgrades = mayUpgrade(r.Header.Get("Upgrade"))
 		} else {

@@ -164,6 +164,7 @@ func TestHeaderThatTheBackendMissesOpensNoRoute(t *testing.T) {
 	for _, c := range []struct{ headers, want string }{
 		{"X-Do: view", "app"}, {"X-Do: view|Connection: X-Do", "400"}, {"X-Real-Ip: 192.168.1.5", "400"},
 		{"Upgrade: websocket|Connection: keep-alive, Upgrade", "app"}, {"Upgrade: websocket", "400"},
+		{"Upgrade: websocket|Connection: \u00a0Upgrade", "400"},
 	} {
 		equal(t, c.headers, b.get("http://a.test/admin", strings.Split(c.headers, "|")...).result(), c.want)
 	}
