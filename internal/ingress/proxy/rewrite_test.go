@@ -51,3 +51,37 @@ func TestOriginIsParsedOnce(t *testing.T) {
 		t.Errorf("64 allowed origins cause %v allocations, want at most 16", got)
 	}
 }
+
+func TestCaseThatARewriteRemovesPassesNoProtectedRoute(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		app := b.echo("app")
+		lan := networks("203.0.113.0/24")
+		b.apply(
+			&routing.Route{Path: "/shop/metrics", Match: routing.Exact, Allow: lan, Rewrite: "/metrics", Target: app},
+			&routing.Route{Path: "/shop/admin", Match: routing.Prefix, Allow: lan, Rewrite: "/admin", Target: app},
+			&routing.Route{Path: "/shop/images", Match: routing.Prefix, Target: app},
+			&routing.Route{Path: "/wiki/admin", Match: routing.Prefix, Allow: lan, Target: app},
+			&routing.Route{Path: "/shop/(.*)", Match: routing.Regexp, Rewrite: "/$1", Target: app},
+			&routing.Route{Path: "/wiki/.*", Match: routing.Regexp, Target: app},
+			&routing.Route{Path: "/shop", Match: routing.Prefix, Allow: lan, Target: app},
+		)
+		for _, tt := range []struct{ target, want string }{
+			{"/shop/admin", "403"},
+			{"/SHOP/admin", "400"},
+			{"/Shop/admin/users", "400"},
+			{"/%C5%BFhop/admin", "400"}, // a long s
+			{"/SHOP/admin;x", "400"},
+			{"/SHOP/admin%2Fusers", "400"},
+			{"/SHOP/metrics", "400"},
+			{"/SHOP/metrics/help", "app/metrics/help"},
+			{"/SHOP/administration", "app/administration"},
+			{"/SHOP/images", "app/images"},
+			{"/SHOP/ad", "app/ad"},
+			{"/shop/cart", "app/cart"},
+			{"/WIKI/admin", "app/WIKI/admin"},
+		} {
+			a := b.target(tt.target, "a.test")
+			equal(t, tt.target, a.result()+a.seen.URI, tt.want)
+		}
+	})
+}

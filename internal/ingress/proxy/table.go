@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"unicode/utf8"
 
 	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
 	"github.com/wherry-project/wherry/internal/routing"
@@ -261,6 +262,16 @@ func (r *route) matches(path string, m *meter) bool {
 	return ok && (rest == "" || rest[0] == '/')
 }
 
+// matchesInAnyCase is matches for a route without an expression, but ignores case as expressions do.
+func (r *route) matchesInAnyCase(path string) bool {
+	end := 0
+	for range r.path { // the two cases of a letter can differ in length
+		_, size := utf8.DecodeRuneInString(path[end:])
+		end += size
+	}
+	return strings.EqualFold(path[:end], r.path) && r.matches(r.path+path[end:], nil)
+}
+
 // site has the hosts that apply to a name: the name's own, its wildcard and AnyHost. Each may be nil.
 type site [3]*host
 
@@ -292,11 +303,41 @@ func (s site) route(path urlpath.Path) (*route, error) {
 	var m meter
 	return resolve(path, func(reading string) (*route, error) {
 		r := s.match(reading, &m)
+		if s.rewritesAroundProtection(r, reading, &m) {
+			return nil, errAmbiguousPath
+		}
 		if m.exhausted() {
 			return nil, errTooCostly
 		}
 		return r, nil
 	})
+}
+
+// rewritesAroundProtection reports whether r, which may be nil, rewrites a path that misses an earlier, protected route only by its case.
+// The expression /shop/(.*) would turn /SHOP/admin into the same path as /shop/admin. The result means nothing once m is exhausted.
+func (s site) rewritesAroundProtection(r *route, path string, m *meter) bool {
+	if r == nil || r.regexp == nil || r.Rewrite == "" {
+		return false
+	}
+	for _, h := range s {
+		if h == nil {
+			continue
+		}
+		for _, earlier := range h.routes {
+			if earlier == r || m.exhausted() {
+				return false
+			}
+			protectsOtherwise := earlier.protects() && !r.protectsLike(earlier)
+			if earlier.regexp != nil || !protectsOtherwise || !s.admits(earlier.Source) {
+				continue
+			}
+			m.used += len(earlier.path)
+			if earlier.matchesInAnyCase(path) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // resolve returns the route that match gives for all readings of a path.
