@@ -12,31 +12,39 @@ import (
 	"path/filepath"
 	"runtime"
 
+	"github.com/wherry-project/wherry/internal/base/filecopy"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 )
 
 // extract unpacks a volume's archive into a new or empty directory. The files are a pod's, and may give
 // privileges to whoever reaches them. So the directory stays closed to other users until all files have been
 // examined. tar works in a subdirectory, because the archive sets the owner and mode of its own root.
+//
+// A container that mounts the directory or a parent can swap either directory for a link, so each is opened only once.
 func (c *volumeCommands) extract(ctx context.Context, dir string, archive io.Reader) error {
-	if err := createClosed(dir); err != nil {
+	root, err := createRoot(dir)
+	if err != nil {
 		return err
 	}
-	staging := filepath.Join(dir, "incomplete-"+rand.Text()) // no archive has that name
-	if err := os.Mkdir(staging, 0o700); err != nil {
+	defer root.Close()
+	top, err := root.Open(".")
+	if err != nil {
 		return err
 	}
-	if err := untar(ctx, archive, staging); err != nil {
-		return fmt.Errorf("%s is incomplete: %w", dir, err)
+	defer top.Close()
+	if err := closeToOthers(top); err != nil {
+		return err
 	}
-	risky := findPrivileged(staging)
-	var root bytes.Buffer // an archive with the attributes of the volume's root directory
-	if risky == "" {
-		if err := runTar(ctx, nil, &root, volumedata.TarArgs("--create", staging, "--no-recursion", ".")); err != nil {
-			return fmt.Errorf("%s is incomplete: %w", dir, err)
-		}
+	staging := "incomplete-" + rand.Text() // no archive has that name
+	if err := root.Mkdir(staging, 0o700); err != nil {
+		return err
 	}
-	if err := moveUp(staging, dir); err != nil {
+	var attributes bytes.Buffer // an archive with those of the volume's root directory
+	risky, err := stage(ctx, root, staging, archive, &attributes)
+	if err == nil {
+		err = moveUp(root, staging)
+	}
+	if err != nil {
 		return fmt.Errorf("%s is incomplete: %w", dir, err)
 	}
 	if risky != "" {
@@ -44,21 +52,67 @@ func (c *volumeCommands) extract(ctx context.Context, dir string, archive io.Rea
 			"setuid, setgid or capabilities\n", dir, risky)
 		return nil
 	}
-	return runTar(ctx, &root, nil, volumedata.TarArgs("--extract", dir))
+	return runTarIn(ctx, top, &attributes, nil, "--extract")
 }
 
-// createClosed makes sure that a directory exists, and that only this user can enter it.
-func createClosed(dir string) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
+// createRoot creates a directory if it is missing, and opens it. It follows no link that takes the new directory's place.
+func createRoot(dir string) (*os.Root, error) {
+	if target, err := filepath.EvalSymlinks(dir); err == nil {
+		dir = target
 	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil, err
+	}
+	named, namedErr := os.Lstat(filepath.Clean(dir))
+	opened, openedErr := root.Stat(".")
+	entries, listErr := fs.ReadDir(root.FS(), ".")
+	if err := errors.Join(namedErr, openedErr, listErr); err != nil {
+		return nil, errors.Join(err, root.Close())
+	}
+	if !os.SameFile(named, opened) || len(entries) > 0 {
+		return nil, errors.Join(fmt.Errorf("%s has changed meanwhile: choose another name", dir), root.Close())
+	}
+	return root, nil
+}
+
+// closeToOthers makes sure that only this user can enter a directory.
+func closeToOthers(dir *os.File) error {
 	if runtime.GOOS == "windows" { // it has neither such owners nor such privileges
 		return nil
 	}
-	if err := os.Chown(dir, os.Geteuid(), -1); err != nil {
+	if err := dir.Chown(os.Geteuid(), -1); err != nil {
 		return err
 	}
-	return os.Chmod(dir, 0o700)
+	return dir.Chmod(0o700)
+}
+
+// stage extracts an archive into a subdirectory, and returns the result of findPrivileged. If that is "", it also archives the
+// subdirectory's own attributes.
+func stage(ctx context.Context, root *os.Root, staging string, archive io.Reader, attributes io.Writer) (risky string, _ error) {
+	dir, err := root.Open(staging)
+	if err != nil {
+		return "", err
+	}
+	defer dir.Close()
+	if err := untar(ctx, archive, dir); err != nil {
+		return "", err
+	}
+	if risky := findPrivileged(filecopy.PathOfDirectory(dir)); risky != "" {
+		return risky, nil
+	}
+	return "", runTarIn(ctx, dir, nil, attributes, "--create", "--no-recursion", ".")
+}
+
+// runTarIn runs an operation of GNU tar in an open directory.
+func runTarIn(ctx context.Context, dir *os.File, in io.Reader, out io.Writer, operation string, more ...string) error {
+	if runtime.GOOS != "linux" { // no node runs on this system
+		return runTar(ctx, in, out, volumedata.TarArgs(operation, dir.Name(), more...))
+	}
+	return runTar(ctx, in, out, volumedata.TarArgs(operation, "/proc/self/fd/3", more...), dir)
 }
 
 // findPrivileged returns the path below dir of a file that gives privileges or cannot be examined, or "".
@@ -67,7 +121,8 @@ func findPrivileged(dir string) (found string) {
 		if err == nil && !givesPrivileges(name, info) {
 			return nil
 		}
-		found = "." + name[len(dir):]
+		below, _ := filepath.Rel(dir, name) // name begins with dir
+		found = "./" + below
 		return fs.SkipAll
 	})
 	return found
@@ -82,34 +137,32 @@ func givesPrivileges(name string, info fs.FileInfo) bool {
 	return info.Mode()&privileged != 0 || mayHaveCapabilities(name)
 }
 
-// moveUp moves the files of a subdirectory into its parent, and removes the subdirectory.
-func moveUp(staging, dir string) error {
-	if err := os.Chmod(staging, 0o700); err != nil {
+// moveUp moves the files of a subdirectory into root, and removes the subdirectory.
+func moveUp(root *os.Root, staging string) error {
+	if err := root.Chmod(staging, 0o700); err != nil {
 		return err
 	}
-	entries, err := os.ReadDir(staging)
+	entries, err := fs.ReadDir(root.FS(), staging)
 	if err != nil {
 		return err
 	}
 	for _, e := range entries {
-		if err := moveEntry(e, staging, dir); err != nil {
+		if err := moveEntry(root, filepath.Join(staging, e.Name()), e.Name()); err != nil {
 			return err
 		}
 	}
-	return os.Remove(staging)
+	return root.Remove(staging)
 }
 
-func moveEntry(e fs.DirEntry, fromDir, toDir string) error {
-	from := filepath.Join(fromDir, e.Name())
-	to := filepath.Join(toDir, e.Name())
-	err := os.Rename(from, to)
-	if !e.IsDir() || !errors.Is(err, fs.ErrPermission) {
-		return err
+func moveEntry(root *os.Root, from, to string) error {
+	refusal := root.Rename(from, to)
+	if !errors.Is(refusal, fs.ErrPermission) {
+		return refusal
 	}
 	// Only root can move a read-only directory.
-	info, err := e.Info()
-	if err != nil {
-		return err
+	info, err := root.Lstat(from)
+	if err != nil || !info.IsDir() {
+		return refusal
 	}
-	return errors.Join(os.Chmod(from, info.Mode()|0o200), os.Rename(from, to), os.Chmod(to, info.Mode()))
+	return errors.Join(root.Chmod(from, info.Mode()|0o200), root.Rename(from, to), root.Chmod(to, info.Mode()))
 }

@@ -4,21 +4,21 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/mounts"
-	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 )
 
 // untar extracts an archive. For root, it does so through a mount that follows no symbolic links.
-func untar(ctx context.Context, archive io.Reader, dir string) error {
-	tree, err := mounts.OpenRestricted(dir)
+func untar(ctx context.Context, archive io.Reader, dir *os.File) error {
+	tree, err := mounts.OpenRestricted(mounts.PathOf(dir))
 	if err != nil {
 		return err
 	}
 	defer tree.Close()
-	return runTar(ctx, archive, nil, volumedata.TarArgs("--extract", "/proc/self/fd/3", "--ignore-zeros"), tree)
+	return runTarIn(ctx, tree, archive, nil, "--extract", "--ignore-zeros")
 }
 
 // mayHaveCapabilities reports whether a file has capabilities, or cannot be examined.

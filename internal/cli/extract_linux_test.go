@@ -16,7 +16,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/base/mounts"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -117,21 +116,67 @@ func TestExportFollowsNoLink(t *testing.T) {
 	checkError(t, c.writeArchive(t.Context(), t.TempDir(), bytes.NewReader(archive)), "is incomplete")
 }
 
+// meddler is an empty reader that calls itself.
+type meddler func()
+
+func (m meddler) Read([]byte) (int, error) {
+	m()
+	return 0, io.EOF
+}
+
+// TestExportFollowsNoSwappedDirectory checks a destination that a container has mounted, or whose parent it has mounted.
+func TestExportFollowsNoSwappedDirectory(t *testing.T) {
+	testkit.NeedsRoot(t)
+	for _, swapped := range []string{"out/incomplete-*", "out"} {
+		c, _ := testVolumeCommands("")
+		mount := t.TempDir()
+		host := t.TempDir()
+		checkError(t, errors.Join(os.Chmod(host, 0o755), os.WriteFile(host+"/secret", nil, 0o600)), "")
+		swap := meddler(func() {
+			staging, err := filepath.Glob(mount + "/out/incomplete-*")
+			checkError(t, err, "")
+			if swapped == "out" {
+				checkError(t, errors.Join(os.Rename(mount+"/out", mount+"/aside"), os.Mkdir(mount+"/out", 0o755)), "")
+			} else {
+				checkError(t, os.Rename(staging[0], mount+"/out/aside"), "")
+			}
+			checkError(t, os.Symlink(host, staging[0]), "")
+		})
+		archive := io.MultiReader(bytes.NewReader(volumeArchive(t, tar.Header{Name: "./file", Mode: 0o644})), swap)
+		t.Log(swapped, c.writeArchive(t.Context(), mount+"/out", archive))
+		files, err := fs.Glob(os.DirFS(host), "*")
+		checkError(t, err, "")
+		checkEqual(t, swapped+": the machine's files", files, []string{"secret"})
+		checkEqual(t, swapped+": access to the machine's directory", accessTo(t, host), access{Mode: 0o755})
+	}
+}
+
+// TestExportFollowsALinkOnlyToAnEmptyDirectory checks a link that appears after the command has checked its arguments.
+func TestExportFollowsALinkOnlyToAnEmptyDirectory(t *testing.T) {
+	testkit.NeedsRoot(t)
+	c, _ := testVolumeCommands("")
+	host := t.TempDir()
+	link := t.TempDir() + "/out"
+	checkError(t, os.Symlink(host, link), "")
+	archive := volumeArchive(t, tar.Header{Name: "./file", Mode: 0o644})
+	checkError(t, c.writeArchive(t.Context(), link, bytes.NewReader(archive)), "")
+	checkError(t, c.writeArchive(t.Context(), link, bytes.NewReader(archive)), "has changed")
+	checkEqual(t, "access to the directory", accessTo(t, host), access{Owner: 70, Mode: 0o777})
+}
+
 // TestExportWithoutRootMovesReadOnlyDirectories needs moveUp to change their modes, and to restore them.
 func TestExportWithoutRootMovesReadOnlyDirectories(t *testing.T) {
 	testkit.NeedsRoot(t)
 	const user = 70
 	dir := t.TempDir()
 	checkError(t, os.Chown(dir, user, user), "")
-	opened, err := os.Open(dir) // the user may be unable to enter the parents
+	root, err := os.OpenRoot(dir)
 	checkError(t, err, "")
-	defer opened.Close()
+	defer root.Close()
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread() // the thread ends with the goroutine
-		at := mounts.PathOf(opened)
-		staging := filepath.Join(at, "staging")
-		done <- errors.Join(unix.Setfsuid(user), os.Mkdir(staging, 0o700), os.Mkdir(staging+"/locked", 0o500), moveUp(staging, at))
+		done <- errors.Join(unix.Setfsuid(user), root.Mkdir("staging", 0o700), root.Mkdir("staging/locked", 0o500), moveUp(root, "staging"))
 	}()
 	checkError(t, <-done, "")
 	checkEqual(t, "access to the moved directory", accessTo(t, dir+"/locked"), access{Owner: user, Mode: 0o500})

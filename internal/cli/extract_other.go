@@ -5,13 +5,12 @@ package cli
 import (
 	"context"
 	"io"
-
-	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
+	"os"
 )
 
 // untar extracts an archive.
-func untar(ctx context.Context, archive io.Reader, dir string) error {
-	return runTar(ctx, archive, nil, volumedata.TarArgs("--extract", dir, "--ignore-zeros"))
+func untar(ctx context.Context, archive io.Reader, dir *os.File) error {
+	return runTarIn(ctx, dir, archive, nil, "--extract", "--ignore-zeros")
 }
 
 // mayHaveCapabilities reports whether a file has capabilities, which only Linux knows.
