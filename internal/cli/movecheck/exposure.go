@@ -69,6 +69,15 @@ func (s *survey) checkTunnel(r *route, guards []guard) {
 	}
 }
 
+// checkClientAddresses reports that a tunnel's visitors would appear to come from a private network. Unlike an allow list, the rules of
+// an authentication server or an application are not known.
+func (s *survey) checkClientAddresses() {
+	if len(s.routes) > 0 && len(s.settings.Ingress.TrustedProxies.Prefixes()) == 0 && s.hasTunnel() {
+		s.report.add(NotChecked, "the tunnel or proxy in front", "authentication servers and applications would see its private address "+
+			"instead of the client's, and may then skip the login; put it into the setting ingress-trusted-proxies")
+	}
+}
+
 // detectsClients reports whether a policy takes the client's address from a proxy in front.
 func detectsClients(o *object) bool {
 	return has(o.spec(), "clientIPDetection", "proxyProtocol", "enableProxyProtocol")

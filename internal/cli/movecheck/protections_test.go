@@ -361,3 +361,18 @@ func TestRoutesThatAProxyLeavesOut(t *testing.T) {
 		{"entry point of a DMZ", beside("dmz"), Open, "default/a (a.test): has a private address"},
 	})
 }
+
+// Authelia's rules and many applications skip the login for private networks. A tunnel's pod is in one.
+func TestTunnelMakesStrangersLocal(t *testing.T) {
+	behindProxy := nginxWith("use-forwarded-headers: 'true'", withLogin+", ")
+	trusted := manifest("v1/ConfigMap", "wherry, namespace: kube-system", "ingress-trusted-proxies: 10.244.0.0/16")
+	service := manifest("v1/Service", "proxy", "type: LoadBalancer, selector: {app: proxy}, ports: [{port: 80}]")
+	const want = "ingress-trusted-proxies"
+	expectFindings(t, []findingCase{
+		{"nginx trusts a proxy", behindProxy, NotChecked, want},
+		{"Envoy trusts a proxy", envoy("ClientTrafficPolicy", onGateway, "clientIPDetection: {}"), NotChecked, want},
+		{"a tunnel's workload", httpRoute("") + workload("image: cloudflare/cloudflared", ""), NotChecked, want},
+		{"trusted tunnel", behindProxy + service + trusted, NotChecked, ""},
+		{"no routes", workload("image: cloudflare/cloudflared", ""), NotChecked, ""},
+	})
+}
