@@ -49,6 +49,7 @@ func checkProtections(c *cluster, routes []*route, r *report) {
 	s.checkUnused()
 	s.checkClasses()
 	s.checkClientAddresses()
+	s.checkIdentityHeaders()
 	checkNetworkPolicies(c, routes, r)
 	for _, p := range s.proxies {
 		if secret := p.options["default-ssl-certificate"]; secret != "" && c.settings.Ingress.DefaultCertificate == "" {

@@ -376,3 +376,33 @@ func TestTunnelMakesStrangersLocal(t *testing.T) {
 		{"no routes", workload("image: cloudflare/cloudflared", ""), NotChecked, ""},
 	})
 }
+
+// An application that trusts Remote-User is safe on its public paths only while the proxy removes the client's own header.
+func TestRemovedIdentityHeaders(t *testing.T) {
+	middleware := func(spec string) string { return manifest("traefik.io/v1alpha1/Middleware", "x", spec) }
+	inFile := func(config string) string {
+		return workload("image: traefik", "volumes: [{name: v, configMap: {name: c}}]") +
+			manifest("v1/ConfigMap", "c", "a.yml: 'http: {middlewares: {x: {"+config+"}}}'")
+	}
+	snippet := func(text string) string { return nginxWith("", nginx+"configuration-snippet: '"+text+"', ") }
+	const removal = `headers: {customRequestHeaders: {Remote-User: ""}}`
+	const expression = "forwardAuth: {authResponseHeadersRegex: ^X-}"
+	const want = "keeps clients from sending remote-user"
+	expectFindings(t, []findingCase{
+		{"Traefik's object", middleware(removal), NotChecked, want},
+		{"Traefik's file", inFile(removal), NotChecked, want},
+		{"expression", middleware(expression), NotChecked, "sending ^x-"},
+		{"expression in a file", inFile(expression), NotChecked, "sending ^x-"},
+		{"name from a password", middleware("basicAuth: {headerField: Remote-User}"), NotChecked, want},
+		{"emptied in a snippet", snippet(`proxy_set_header Remote-User "";`), NotChecked, want},
+		{"cleared in a snippet", snippet(`more_clear_input_headers "X-A" "Remote-User";`), NotChecked, want},
+		{"global snippet", nginxWith("location-snippet: 'proxy_set_header Remote-User $user;'", ""), NotChecked, want},
+		{"nginx's ConfigMap", nginxWith("proxy-set-headers: default/h", "") + manifest("v1/ConfigMap", "h", "Remote-User: ''"),
+			NotChecked, want},
+		{"Envoy", envoy("ClientTrafficPolicy", onGateway, "headers: {earlyRequestHeaders: {remove: [Remote-User]}}"), NotChecked, want},
+		{"Envoy's claims", envoy("SecurityPolicy", onRoute, "jwt: {providers: [{claimToHeaders: [{header: Remote-User}]}]}"),
+			NotChecked, want},
+		{"other headers", middleware("headers: {customRequestHeaders: {X-Forwarded-Proto: https, User-Agent: a, Authorization: b}}"),
+			NotChecked, ""},
+	})
+}
