@@ -90,10 +90,13 @@ func (s *survey) joinsOthers(r *route, guards []guard) bool {
 	}
 	entrance := s.entrance(r.class)
 	onGateway := strings.Contains(entrance, "/")
-	wasPrivate := slices.ContainsFunc(guards, func(g guard) bool { return g.kind == private })
-	return onGateway || wasPrivate || slices.ContainsFunc(s.routes, func(other *route) bool {
+	return onGateway || hasPrivate(guards) || slices.ContainsFunc(s.routes, func(other *route) bool {
 		return other.gateway == nil && other.className != r.className && s.entrance(other.class) == entrance
 	})
+}
+
+func hasPrivate(guards []guard) bool {
+	return slices.ContainsFunc(guards, func(g guard) bool { return g.kind == private })
 }
 
 // hasTunnel reports whether the input shows a tunnel or a proxy in front of any route.
@@ -101,6 +104,60 @@ func (s *survey) hasTunnel() bool {
 	runsTunnel := func(o *object) bool { return tunnels.container(o) != nil }
 	return slices.ContainsFunc(s.objects, runsTunnel) || slices.ContainsFunc(s.extensions, detectsClients) ||
 		slices.ContainsFunc(s.proxies, (*proxy).isBehindProxy)
+}
+
+// checkEntryPoints reports an unprotected route that would get the clients of an entry point whose name does not say who they are.
+// For example, a router may forward only port 443, and a tunnel may lead only to port 80.
+func (s *survey) checkEntryPoints(r *route, guards []guard) {
+	own := s.entryPointsOf(r)
+	if !r.hasEntryPoints() || len(own) == 0 || slices.ContainsFunc(own, isPublic) {
+		return
+	}
+	if hasPrivate(guards) || s.isReplaced(r, guard{kind: unknown}) { // it is reported already, or has some protection
+		return
+	}
+	var others []string
+	for _, other := range s.routes {
+		if !other.hasEntryPoints() {
+			continue
+		}
+		names := s.entryPointsOf(other)
+		if len(names) == 0 {
+			names = []string{"web", "websecure"}
+		}
+		if other.sharesHost(r) {
+			own = append(own, names...)
+		} else {
+			others = append(others, names...)
+		}
+	}
+	slices.Sort(others)
+	for _, name := range slices.Compact(others) {
+		switch {
+		case slices.ContainsFunc(own, func(n string) bool { return strings.EqualFold(n, name) }):
+		case isPublic(name): // entryPointGuards has found it
+		case isPrivate(name), isOneOf(name, "traefik metrics"):
+		case isOneOf(name, "web http") && !s.hasTunnel(): // Wherry redirects to HTTPS, except for a trusted proxy
+		default:
+			s.report.add(NotChecked, r.object, "not on Traefik's entry point %s, whose clients would get through on Wherry; if those "+
+				"include the Internet, annotate each private route with %sallowlist-source-range", name, nginx)
+		}
+	}
+}
+
+// entryPointsOf returns the entry points of an Ingress or an IngressRoute, or nil if it is on all.
+func (s *survey) entryPointsOf(r *route) []string {
+	if names := r.entryPoints(); len(names) > 0 {
+		return names
+	}
+	t := &traefik{proxies: proxiesOf(s.proxies, r)}
+	return t.defaultEntryPoints()
+}
+
+// hasEntryPoints reports whether the route may be one of Traefik's for HTTP that chooses entry points by name.
+func (r *route) hasEntryPoints() bool {
+	mayBeTraefiks := r.controller == "" || r.hasMoved() || mentions(r.controller, "traefik")
+	return mayBeTraefiks && isOneOf(r.Kind, "Ingress IngressRoute")
 }
 
 // checkPaths reports the protected paths that would match less than before, and so leave requests to a less protected Ingress.

@@ -45,6 +45,7 @@ func checkProtections(c *cluster, routes []*route, r *report) {
 		s.checkController(rt)
 		s.checkTunnel(rt, guards)
 		s.checkPaths(rt)
+		s.checkEntryPoints(rt, guards)
 	}
 	s.checkUnused()
 	s.checkClasses()

@@ -406,3 +406,30 @@ func TestRemovedIdentityHeaders(t *testing.T) {
 			NotChecked, ""},
 	})
 }
+
+// Wherry serves an Ingress to the clients of all of Traefik's entry points.
+func TestEntryPointsThatARouteIsNotOn(t *testing.T) {
+	traefik := workload("image: traefik, args: [--entryPoints.web.address=:80]", "") +
+		manifest("v1/Service", "proxy", "type: LoadBalancer, selector: {app: proxy}, ports: [{port: 80}]")
+	on := func(name, entryPoints, annotation string) string {
+		object := ingress(name, "traefik", "/", traefikRouter+"entrypoints: '"+entryPoints+"', "+annotation)
+		return strings.Replace(object, "a.test", name+".test", 1)
+	}
+	pair := func(a, b string) string { return traefik + on("a", a, "") + on("b", b, "") }
+	declared := workload("image: traefik, args: [--entryPoints.external.address=:9443]", "")
+	tunnel := strings.ReplaceAll(workload("image: cloudflare/cloudflared", ""), "proxy", "tunnel")
+	const want = "default/a: not on Traefik's entry point "
+	expectFindings(t, []findingCase{
+		{"public entry point that no route names", declared + on("a", "websecure", "") + on("b", "", ""), Open,
+			"default/a (a.test): has a private address"},
+		{"name that says nothing", pair("websecure", "edge"), NotChecked, want + "edge"},
+		{"only port 80", pair("web", "websecure"), NotChecked, want + "websecure"},
+		{"only port 80, beside a route on all", pair("web", ""), NotChecked, want + "websecure"},
+		{"tunnel to port 80", pair("websecure", "web") + tunnel, NotChecked, want + "web,"},
+		{"port 80 redirects", pair("websecure", "web,websecure"), NotChecked, ""},
+		{"private entry point", pair("websecure", "vpn"), NotChecked, ""},
+		{"dashboard", pair("websecure", "traefik"), NotChecked, ""},
+		{"protected", traefik + on("a", "web", withList) + on("b", "websecure", ""), NotChecked, ""},
+		{"one host on both", strings.Replace(pair("web", "websecure"), "b.test", "a.test", 1), NotChecked, ""},
+	})
+}

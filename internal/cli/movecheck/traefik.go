@@ -92,7 +92,6 @@ func (t *traefik) entryPointGuards(r *route, all []*route) []guard {
 	if len(names) == 0 || slices.ContainsFunc(names, isPublic) || !isOneOf(r.Kind, "Ingress IngressRoute") {
 		return nil
 	}
-	isUsual := func(name string) bool { return isOneOf(name, "web websecure http https") }
 	source := "Traefik's entry point " + names[0]
 	if !slices.ContainsFunc(names, isUsual) {
 		return []guard{{kind: private, source: source}}
@@ -107,8 +106,17 @@ func (t *traefik) entryPointGuards(r *route, all []*route) []guard {
 			}
 		}
 	}
+	for _, p := range t.proxies { // a route that names no entry point may be on these, and the router may forward to them
+		for _, key := range p.keys("entrypoints.") {
+			if name := strings.Split(key, ".")[1]; isPublic(name) {
+				return []guard{{kind: private, source: source + ", which the clients of " + name + " do not reach"}}
+			}
+		}
+	}
 	return nil
 }
+
+func isUsual(entryPoint string) bool { return isOneOf(entryPoint, "web websecure http https") }
 
 func splitList(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
 
