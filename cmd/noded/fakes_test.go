@@ -122,3 +122,5 @@ type fakePolicies struct{}
 func (fakePolicies) Apply(context.Context, netpolicy.Config) error { return nil }
 func (fakePolicies) Closed() map[netpolicy.Object]string           { return nil }
 func (fakePolicies) Watch(ctx context.Context, _ func()) error     { <-ctx.Done(); return nil }
+
+func (fakePolicies) Intact(context.Context, []netpolicy.Balancer) (bool, error) { return true, nil }

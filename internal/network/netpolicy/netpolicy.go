@@ -131,6 +131,20 @@ func (r *Rules) Closed() map[Object]string {
 	return r.closed
 }
 
+// Intact reports whether the tables with the source ranges of some load balancers exist, and no other program has changed them.
+// Unlike Apply, it takes no longer for large policies.
+func (r *Rules) Intact(ctx context.Context, list []Balancer) (bool, error) {
+	for _, t := range nft.BothFamilies(tableName) {
+		if !slices.ContainsFunc(list, func(b Balancer) bool { return slices.ContainsFunc(b.Addresses, t.Family.Has) }) {
+			continue
+		}
+		if intact, err := r.kernel.Intact(ctx, t.Family, t.Name); err != nil || !intact {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
 // Remove deletes all rules.
 func (r *Rules) Remove(ctx context.Context) error { return r.Apply(ctx, Config{}) }
 

@@ -290,3 +290,19 @@ func TestRestored(t *testing.T) {
 		t.Errorf("a new process without policies keeps: %s", got)
 	}
 }
+
+func TestIntactSeesLostSourceRanges(t *testing.T) {
+	kernel := &nfttest.Fake{}
+	r := newRules(kernel)
+	list := []Balancer{{Name: "demo/web", Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}}
+	if err := r.Apply(t.Context(), Config{Balancers: list}); err != nil {
+		t.Fatal(err)
+	}
+	if intact, err := r.Intact(t.Context(), list); err != nil || !intact {
+		t.Errorf("with a table for IPv4 only: got %v and %v, want true", intact, err)
+	}
+	kernel.Lose(nft.IPv4, tableName)
+	if intact, err := r.Intact(t.Context(), list); err != nil || intact {
+		t.Errorf("after a flush: got %v and %v, want false", intact, err)
+	}
+}

@@ -59,6 +59,7 @@ type Announcer interface {
 // Policies manages the rules of network policies.
 type Policies interface {
 	Apply(ctx context.Context, cfg netpolicy.Config) error
+	Intact(ctx context.Context, list []netpolicy.Balancer) (bool, error)
 	Closed() map[netpolicy.Object]string
 	Watch(ctx context.Context, changed func()) error
 }

@@ -45,10 +45,17 @@ func union[T any, K comparable](a, b []T, key func(T) K) []T {
 	})
 }
 
-// restrict commits the source ranges of the load balancers in want, unless they are in inForce. It returns the successor of
-// inForce. If the commit fails, restrict removes the addresses of the unprotected load balancers from cfg.
+// restrict commits the source ranges of the load balancers in want, unless they are in inForce and the kernel still has them. It
+// returns the successor of inForce. If the commit fails, restrict removes the addresses of the unprotected load balancers from cfg.
 func (s *Syncer) restrict(ctx context.Context, cfg *svcproxy.Config, want []netpolicy.Balancer, inForce balancers) balancers {
 	next := balancersOf(want)
+	if len(want) == 0 {
+		return next
+	}
+	// After `nft flush ruleset`, the service rules must not return before the source ranges.
+	if intact, err := s.cfg.Policies.Intact(ctx, want); err != nil || !intact {
+		inForce = nil
+	}
 	missing := slices.DeleteFunc(slices.Clone(want), func(b netpolicy.Balancer) bool { return reflect.DeepEqual(b, inForce[b.Name]) })
 	if len(missing) == 0 {
 		return next

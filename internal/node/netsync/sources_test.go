@@ -65,6 +65,12 @@ type sourceTable struct {
 
 func (sourceTable) Closed() map[netpolicy.Object]string { return nil }
 
+func (p sourceTable) Intact(context.Context, []netpolicy.Balancer) (bool, error) {
+	p.k.mu.Lock()
+	defer p.k.mu.Unlock()
+	return len(p.k.restricted) > 0, nil
+}
+
 func (p sourceTable) Apply(_ context.Context, cfg netpolicy.Config) error {
 	var list []string
 	for _, b := range cfg.Balancers {
@@ -83,9 +89,10 @@ func (p sourceTable) Apply(_ context.Context, cfg netpolicy.Config) error {
 	return err
 }
 
-// TestBalancerIsNeverOpen creates, changes and deletes a Service with source ranges. The loop of the policies is either
-// faster than the loop of the service rules, or does not get its turn.
+// TestBalancerIsNeverOpen creates, changes and deletes a Service with source ranges, and flushes both tables. The loop of the
+// policies is either faster than the loop of the service rules, or does not get its turn.
 func TestBalancerIsNeverOpen(t *testing.T) {
+	noMemory := errors.New("no memory")
 	for _, policyLoop := range []bool{true, false} {
 		faketime.Test(t, func(t *testing.T) {
 			k := &twoTables{t: t}
@@ -101,14 +108,26 @@ func TestBalancerIsNeverOpen(t *testing.T) {
 			}
 			for i, step := range []struct {
 				host, port int // 0 deletes the Service
+				flush      bool
 				err        error
 				want       string
 			}{
-				{1, 80, nil, "[10.0.0.1:80]"}, {2, 81, nil, "[10.0.0.2:81]"}, {0, 0, nil, "[]"},
-				{1, 80, errors.New("no memory"), "[]"}, {1, 80, nil, "[10.0.0.1:80]"}, {1, 80, errors.New("no memory"), "[10.0.0.1:80]"},
+				{host: 1, port: 80, want: "[10.0.0.1:80]"},
+				{host: 2, port: 81, want: "[10.0.0.2:81]"},
+				{want: "[]"},
+				{host: 1, port: 80, err: noMemory, want: "[]"},
+				{host: 1, port: 80, want: "[10.0.0.1:80]"},
+				{host: 1, port: 80, err: noMemory, want: "[10.0.0.1:80]"},
+				{host: 1, port: 80, flush: true, want: "[10.0.0.1:80]"},
+				{host: 1, port: 80, flush: true, err: noMemory, want: "[]"},
+				{host: 1, port: 80, want: "[10.0.0.1:80]"},
 			} {
 				k.mu.Lock()
 				k.err = step.err
+				if step.flush {
+					k.served = nil
+					k.restricted = nil
+				}
 				k.mu.Unlock()
 				u := nodelink.Update{Revision: uint64(i + 1), Full: true}
 				if step.host > 0 {
@@ -117,7 +136,7 @@ func TestBalancerIsNeverOpen(t *testing.T) {
 						status: {loadBalancer: {ingress: [{ip: 10.0.0.%d}]}}}`, step.port, step.host)}
 				}
 				s.Apply(u, unchanged)
-				time.Sleep(10 * time.Second)
+				time.Sleep(8 * time.Second) // no step begins during a periodic repair
 				k.mu.Lock()
 				if fmt.Sprint(k.served) != step.want || policyLoop && fmt.Sprint(k.restricted) != step.want {
 					t.Errorf("step %d %+v, policy loop %v: %s are served and %s are restricted",
