@@ -46,11 +46,16 @@ func TestLyingNodeDivertsNoAddress(t *testing.T) {
 	v.Put(parse[corev1.Node](t, fmt.Sprintf(node, "n1", "10.0.0.1")))
 	v.Put(parse[corev1.Service](t, `{metadata: {namespace: demo, name: web}, spec: {type: LoadBalancer, clusterIP: 10.96.0.5,
 		ports: [{port: 80, protocol: TCP}]}, status: {loadBalancer: {ingress: [{ip: 10.0.0.1}, {ip: 192.0.2.7}]}}}`))
+	v.Put(parse[corev1.Service](t, `{metadata: {namespace: demo, name: named}, spec: {clusterIP: 10.96.0.6,
+		externalIPs: [10.0.0.1, 192.0.2.7], ports: [{port: 81, protocol: TCP}]}}`))
 	// While the report stands, the address may be one that n1 has but does not advertise, such as its public address.
 	for _, reported := range []string{"10.0.0.3", "192.0.2.7"} {
 		v.Put(parse[corev1.Node](t, fmt.Sprintf(node, "liar", reported)))
 		if got := fmt.Sprint(v.Proxy(svcproxy.Config{}).Services.Get("demo/web").BalancerIPs); got != "[10.0.0.1]" {
 			t.Errorf("while the other node reports %s, the load balancer has %s", reported, got)
+		}
+		if got := fmt.Sprint(v.Proxy(svcproxy.Config{}).Services.Get("demo/named").ExternalIPs); got != "[10.0.0.1]" {
+			t.Errorf("while the other node reports %s, the external IPs are %s", reported, got)
 		}
 	}
 }

@@ -145,14 +145,16 @@ func (c *ruleCache) balancersUseNodes() bool {
 	return c.settings.LoadBalancer != settings.LoadBalancerNone && c.settings.LoadBalancerAddresses == ""
 }
 
-// externalIPs returns the external IPs that a service may use, and why it may not use the others.
+// externalIPs returns a service's external IPs on this node, and why it may use some on no node. peers must be up to date.
 func (c *ruleCache) externalIPs(s *corev1.Service) (allowed []netip.Addr, refused []string) {
 	for _, a := range addresses(s.Spec.ExternalIPs) {
 		why := c.settings.RefusesExternalIP(a)
 		// An external IP diverts the traffic to that address, so it must be in the settings or belong to a node.
-		if why == "" || c.isNodeAddress(a) {
+		switch {
+		case why == "" || c.nodes.advertises(a):
 			allowed = append(allowed, a)
-		} else {
+		case slices.Contains(c.peers, a): // left to that node, which may have reported an unadvertised address of this machine
+		default:
 			refused = append(refused, "external IP "+a.String()+" is not served: it "+why)
 		}
 	}
@@ -179,11 +181,6 @@ func (c *ruleCache) contestedPorts(s *corev1.Service) map[protocolPort]bool {
 		}
 	}
 	return contested
-}
-
-// isNodeAddress reports whether this node or another node has an address. peers must be up to date.
-func (c *ruleCache) isNodeAddress(a netip.Addr) bool {
-	return slices.Contains(c.peers, a) || c.nodes.advertises(a)
 }
 
 // healthChecks counts the ready endpoints on this node for each service with a healthCheckNodePort.

@@ -112,7 +112,7 @@ func TestOnlyAssignedPorts(t *testing.T) {
 		externalIPs: [10.0.0.1, 10.0.0.2, 10.0.0.9, 10.0.0.200], ports: [{port: 80, protocol: TCP}, {port: 443, protocol: TCP}]},
 		status: {loadBalancer: {ingress: [{ip: 10.0.0.1, ports: [{port: 80, protocol: TCP}]}]}}}`))
 	s := v.Proxy(svcproxy.Config{}).Services.Get("demo/web")
-	if s.Ports[0].Pending || !s.Ports[1].Pending || fmt.Sprint(s.ExternalIPs) != "[10.0.0.1 10.0.0.2]" || len(s.Omitted) != 2 {
+	if s.Ports[0].Pending || !s.Ports[1].Pending || fmt.Sprint(s.ExternalIPs) != "[10.0.0.1]" || len(s.Omitted) != 2 {
 		t.Errorf("service %+v", s)
 	}
 }
