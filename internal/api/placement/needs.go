@@ -48,3 +48,9 @@ func (n *Needs) On(node *corev1.Node) Fit {
 		evicts:   excluding(node, n.Tolerations, corev1.TaintEffectNoExecute) != nil,
 	}
 }
+
+// Shunned reports whether a node has a NoExecute taint. Such a node gets no data merely because no other node is left.
+func Shunned(node *corev1.Node) bool {
+	var plain Needs
+	return !plain.On(node).Stays()
+}

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/beneath"
@@ -209,7 +210,7 @@ func (r *recovery) successorFor(e *backupcatalog.Entry) string {
 	if len(e.Pods) > 0 {
 		return e.Pods[0].Spec.NodeName
 	}
-	if len(r.usable) == 1 && len(r.awaited) == 0 {
+	if len(r.usable) == 1 && len(r.awaited) == 0 && !placement.Shunned(r.usable[0]) {
 		return r.usable[0].Name
 	}
 	return r.successors[originOf(e.Series)]

@@ -160,3 +160,31 @@ func TestRecoveryOfDirectory(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyReadyNodeGetsNoDataPastItsTaint(t *testing.T) {
+	for _, tt := range []struct {
+		effect     corev1.TaintEffect
+		claim, dir string
+	}{
+		{corev1.TaintEffectNoExecute, "n1:saved", ""},
+		{corev1.TaintEffectNoSchedule, "n2:saved", "saved"},
+	} {
+		run(t, string(tt.effect), func(b *bed) {
+			series := b.addClaim("data", "n1")
+			b.backUp(series, "saved", fromClone)
+			deployWeb(b, templateWith(appDir), "n1")
+			backUpDirectory(b, "saved")
+			b.do(view.backupState, job.StateRepository)
+			b.no(b.restoreControlPlane(time.Time{}))
+			b.loseNode("n1")
+			b.addNode("n2", "10Gi")
+			b.changeNode("n2", func(n *corev1.Node) { n.Spec.Taints = []corev1.Taint{{Key: "untrusted", Effect: tt.effect}} })
+			b.lead()
+			pass(3 * time.Minute)
+			b.stopLeader()
+			b.equal("the claim", b.read(series), tt.claim)
+			b.equal("the directory on n2", b.disks["n2"][appDir], tt.dir)
+			b.equal("the recovery waits", b.view().Recovery != nil, tt.dir == "")
+		})
+	}
+}

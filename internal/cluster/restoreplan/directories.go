@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
@@ -57,7 +58,7 @@ func nodeFor(p *planner, d hostdirs.Directory) string {
 			return node
 		}
 	}
-	if nodes := p.future.list("nodes", ""); len(nodes) == 1 {
+	if nodes := p.future.list("nodes", ""); len(nodes) == 1 && !placement.Shunned(nodes[0].(*corev1.Node)) {
 		return nodes[0].GetName()
 	}
 	return ""

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/report/remedy"
@@ -80,7 +81,7 @@ func lostDirectory(s *search, key api.Key, e *backupcatalog.Entry) *Finding {
 	case s.exists(nodeKey(node)):
 	case len(e.Pods) > 0:
 		node = e.Pods[0].Spec.NodeName
-	case len(s.allNodes) == 1:
+	case len(s.allNodes) == 1 && !placement.Shunned(s.allNodes[0]):
 		node = s.allNodes[0].Name
 	default:
 		return unplacedDirectory(s, key)
@@ -104,7 +105,7 @@ func unplacedDirectory(s *search, key api.Key) *Finding {
 	f := &Finding{Key: key, Reason: "DirectoryAwaitsNode", Cause: "its node has left the cluster, and none of its pods has another node"}
 	f.suggest("It needs a node that works. Start one, or join another", joinNode())
 	for _, n := range s.allNodes {
-		if s.failure(nodeKey(n.Name)) == nil {
+		if s.failure(nodeKey(n.Name)) == nil && !placement.Shunned(n) {
 			f.suggest("Start its pods, and it returns on their node. Or choose the node, for example", restoreOn(s, key, n.Name))
 			f.refine(f.Cause, nodeKey(n.Name)) // the remedy names the node
 			break

@@ -62,7 +62,12 @@ func (d Demand) Choose(nodes []*corev1.Node, used map[string]int64, preferred ..
 	}
 	if len(d.Pods) == 0 { // nothing says that the data may go to a tainted node, and a node can report any free space
 		var plain placement.Needs
-		suitable = slices.DeleteFunc(suitable, func(n *corev1.Node) bool { return len(nodes) > 1 && !plain.On(n).Starts() })
+		suitable = slices.DeleteFunc(suitable, func(n *corev1.Node) bool {
+			if len(nodes) == 1 {
+				return placement.Shunned(n)
+			}
+			return !plain.On(n).Starts()
+		})
 	}
 	if len(suitable) == 0 {
 		return "", d.errNoNode()
