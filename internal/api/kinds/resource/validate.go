@@ -41,6 +41,9 @@ func validateClass(c *resourcev1.DeviceClass) field.ErrorList {
 	}
 	malformed := validateSelectors(c.Spec.Selectors, at.Child("selectors"))
 	if len(malformed) == 0 {
+		malformed = checkCompileCost(c.Spec.Selectors, at.Child("selectors"))
+	}
+	if len(malformed) == 0 {
 		malformed = compileSelectors(c.Spec.Selectors, at.Child("selectors"))
 	}
 	errs = append(errs, malformed...)
@@ -65,7 +68,15 @@ func validateSelectors(all []resourcev1.DeviceSelector, at *field.Path) (errs fi
 	return errs
 }
 
-// compileSelectors checks the expressions of selectors that validateSelectors has accepted.
+// checkCompileCost refuses the selectors of an object if compiling them could exhaust the server.
+func checkCompileCost(all []resourcev1.DeviceSelector, at *field.Path) field.ErrorList {
+	if expression.CompileCost(all) <= expression.MaxCompileCost {
+		return nil
+	}
+	return field.ErrorList{field.Forbidden(at, "the selectors are too complex to compile: use shorter expressions with fewer macros")}
+}
+
+// compileSelectors checks the expressions of selectors that validateSelectors and checkCompileCost have accepted.
 func compileSelectors(all []resourcev1.DeviceSelector, at *field.Path) (errs field.ErrorList) {
 	for i, s := range all {
 		at := at.Index(i).Child("cel", "expression")
@@ -84,6 +95,9 @@ func compileClaim(s *resourcev1.ResourceClaimSpec, at *field.Path) (errs field.E
 	if len(validateClaim(s, at)) > 0 {
 		return nil
 	}
+	if costly := checkCompileCost(selectorsOf(s), at.Child("devices", "requests")); len(costly) > 0 {
+		return costly
+	}
 	for i, r := range s.Devices.Requests {
 		at := at.Child("devices", "requests").Index(i)
 		if r.Exactly != nil {
@@ -94,6 +108,18 @@ func compileClaim(s *resourcev1.ResourceClaimSpec, at *field.Path) (errs field.E
 		}
 	}
 	return errs
+}
+
+func selectorsOf(s *resourcev1.ResourceClaimSpec) (all []resourcev1.DeviceSelector) {
+	for _, r := range s.Devices.Requests {
+		if r.Exactly != nil {
+			all = append(all, r.Exactly.Selectors...)
+		}
+		for _, sub := range r.FirstAvailable {
+			all = append(all, sub.Selectors...)
+		}
+	}
+	return all
 }
 
 func validateConfiguration(c *resourcev1.DeviceConfiguration, at *field.Path) field.ErrorList {
