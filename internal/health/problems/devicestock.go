@@ -19,11 +19,14 @@ import (
 	"github.com/wherry-project/wherry/internal/api/placement"
 )
 
-// maxSelectorCost limits the evaluation of device selectors in one search, in CEL's units of cost. It takes about a second.
+// maxSelectorCost limits the compilation and evaluation of device selectors in one search, in CEL's units of cost. It takes seconds.
 const maxSelectorCost = 10 * resourcev1.CELSelectorExpressionMaxCost
 
 // minSelectorCost stands for the preparation of a device, which CEL does not count.
 const minSelectorCost = 100
+
+// compileCostPerUnit converts expression.CompileCost to CEL's units of cost.
+const compileCostPerUnit = 4
 
 // deviceIndex has the cluster's devices.
 type deviceIndex struct {
@@ -141,6 +144,9 @@ func (x *deviceIndex) survey(request resourcev1.DeviceSubRequest, admin bool) wa
 		class := x.classes[request.DeviceClassName]
 		if class == nil {
 			return wantedDevices{DeviceSubRequest: request, noClass: true}
+		}
+		if x.cost <= maxSelectorCost { // even the estimate takes time
+			x.cost += expression.CompileCost(request.Selectors) / compileCostPerUnit
 		}
 		byNode := map[string]*deviceCount{}
 		for _, slice := range x.slices {

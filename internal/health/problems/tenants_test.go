@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/report"
@@ -224,6 +225,23 @@ func TestManyReferencesDelayNoSearch(t *testing.T) {
 	runtime.ReadMemStats(&after)
 	if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib > 100 {
 		t.Errorf("a pod with %d references takes %d MiB of allocations, want at most 100", n, mib)
+	}
+}
+
+// The cache of compiled selectors is small, so every search compiles the selectors of waiting pods again.
+func TestCompilingSelectorsDelaysNoSearch(t *testing.T) {
+	x := &deviceIndex{
+		classes: map[string]*resourcev1.DeviceClass{"gpu": {}},
+		slices:  []*resourcev1.ResourceSlice{{Spec: resourcev1.ResourceSliceSpec{Devices: []resourcev1.Device{{Name: "d"}}}}},
+	}
+	var unknown []bool
+	for i := range 3 {
+		text := fmt.Sprint("[", strings.Repeat("1,", 2800), i, "].size() > 0") // its evaluation costs next to nothing
+		selectors := []resourcev1.DeviceSelector{{CEL: &resourcev1.CELDeviceSelector{Expression: text}}}
+		unknown = append(unknown, x.survey(resourcev1.DeviceSubRequest{DeviceClassName: "gpu", Selectors: selectors}, false).unknown)
+	}
+	if want := []bool{false, false, true}; !slices.Equal(unknown, want) {
+		t.Errorf("of three requests with long selectors, the search has skipped %v, want %v", unknown, want)
 	}
 }
 
