@@ -271,7 +271,7 @@ func (in *installer) addLayer(
 	if err != nil {
 		return layer{}, err
 	}
-	if len(got.bare) > 0 {
+	if got.bare != "" {
 		lowers, err := below()
 		if err != nil {
 			return layer{}, err
@@ -293,9 +293,9 @@ func (in *installer) addLayer(
 
 // unpacked is a layer that has been unpacked and verified.
 type unpacked struct {
-	from    string   // the file with its tar
-	fetched bool     // the file is a blob that was transferred for this layer
-	bare    []string // directories whose attributes must be copied from the layers below
+	from    string // the file with its tar
+	fetched bool   // the file is a blob that was transferred for this layer
+	bare    string // the file with the directories whose attributes must be copied from the layers below, or ""
 	bytes   int64
 }
 

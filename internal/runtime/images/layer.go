@@ -89,22 +89,21 @@ func (d *disk) publishLayer(tmp string, l layer) error {
 }
 
 // unpackFile unpacks the blob at path; see unpack.
-func unpackFile(ctx context.Context, path, dir, diff string) (bare []string, bytes int64, err error) {
+func unpackFile(ctx context.Context, path, dir, diff string) (bare string, bytes int64, err error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, 0, err
+		return "", 0, err
 	}
 	defer f.Close()
 	return unpack(ctx, f, dir, diff)
 }
 
 // unpack unpacks a blob, whose uncompressed digest must be diff, into the new directory dir, which it
-// removes after an error. It returns the directories without an entry in the blob, and the total size of
-// all files.
-func unpack(ctx context.Context, blob io.Reader, dir, diff string) (bare []string, bytes int64, err error) {
+// removes after an error. It returns the result of unpacker.writeBare, and the total size of all files.
+func unpack(ctx context.Context, blob io.Reader, dir, diff string) (bare string, bytes int64, err error) {
 	plain, err := decompress(blob)
 	if err != nil {
-		return nil, 0, err
+		return "", 0, err
 	}
 	defer plain.Close()
 	var stages sync.WaitGroup // decompressing and hashing, side by side with writing
@@ -118,22 +117,26 @@ func unpack(ctx context.Context, blob io.Reader, dir, diff string) (bare []strin
 	}()
 	// Chmod makes the mode independent of the umask.
 	if err := errors.Join(os.Mkdir(dir, 0o755), os.Chmod(dir, 0o755)); err != nil {
-		return nil, 0, err
+		return "", 0, err
 	}
 	h := sha256.New()
 	r, err := newRecorder(readAhead(ctx, &stages, io.TeeReader(readAhead(ctx, &stages, plain), h)), dir)
 	if err != nil {
-		return nil, 0, err
+		return "", 0, err
 	}
 	u := newUnpacker(dir)
 	bytes, err = apply(ctx, u, r)
 	if err := errors.Join(err, r.close()); err != nil {
-		return nil, 0, err
+		return "", 0, err
 	}
 	if got := "sha256:" + hex.EncodeToString(h.Sum(nil)); got != diff {
-		return nil, 0, fmt.Errorf("%w: wanted uncompressed digest %s, got %s", errDamaged, diff, got)
+		return "", 0, fmt.Errorf("%w: wanted uncompressed digest %s, got %s", errDamaged, diff, got)
 	}
-	return u.bare(), bytes, u.finish()
+	if err := u.finish(); err != nil {
+		return "", 0, err
+	}
+	bare, err = u.writeBare()
+	return bare, bytes, err
 }
 
 // apply creates the files of a tar, and returns their total size.

@@ -2,7 +2,11 @@ package images
 
 import (
 	"archive/tar"
+	"bytes"
 	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 )
@@ -34,5 +38,30 @@ func TestRetainedHeadersAreLimited(t *testing.T) {
 	must(u.whiteout(nil, "/layer/"+long))(t)
 	if u.names < len(long) {
 		t.Errorf("a file with a name of %d bytes counts as %d", len(long), u.names)
+	}
+}
+
+// An unpacked layer waits for the layers below it, and the registry can make all other layers of an image wait for the first.
+func TestWaitingLayerHoldsNoNames(t *testing.T) {
+	parent := strings.Repeat(strings.Repeat("x", 250)+"/", 14)
+	var entries []tar.Header
+	for i := range 600 {
+		entries = append(entries, tar.Header{Name: fmt.Sprint(parent, i, "/file"), Uid: os.Getuid(), Gid: os.Getgid()})
+	}
+	content := tarOf(t, entries...)
+	heap := func() int64 {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int64(stats.HeapAlloc)
+	}
+
+	before := heap()
+	bare, _, err := unpack(t.Context(), bytes.NewReader(content), filepath.Join(t.TempDir(), "fs"), digestOf(content))
+	held := heap() - before
+	runtime.KeepAlive([]any{bare, content, entries})
+
+	if err != nil || held > 1<<20 {
+		t.Errorf("unpack returned %v and holds %d KiB, want at most 1 MiB", err, held>>10)
 	}
 }

@@ -2,8 +2,10 @@ package images
 
 import (
 	"archive/tar"
+	"bufio"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -146,16 +148,28 @@ func (u *unpacker) finish() error {
 	return nil
 }
 
-// bare returns the directories that have no entry of their own in the layer, parents first.
-func (u *unpacker) bare() []string {
-	var out []string
+// writeBare lists the directories that have no entry of their own in the layer in a file, parents first. It returns the file's path,
+// or "" if there is no such directory. The list must not stay in memory, because all layers of an image may wait for the first.
+func (u *unpacker) writeBare() (string, error) {
+	var bare []string
 	for dir := range u.passed {
 		if !u.listed[dir] {
-			out = append(out, dir)
+			bare = append(bare, dir)
 		}
 	}
-	slices.Sort(out)
-	return out
+	if len(bare) == 0 {
+		return "", nil
+	}
+	slices.Sort(bare)
+	f, err := os.Create(u.root + ".bare")
+	if err != nil {
+		return "", err
+	}
+	out := bufio.NewWriter(f)
+	for _, dir := range bare {
+		_, _ = out.WriteString(dir + "\x00") // Flush reports the error
+	}
+	return f.Name(), errors.Join(out.Flush(), f.Close())
 }
 
 func setOpaque(dir string) error {
@@ -165,10 +179,22 @@ func setOpaque(dir string) error {
 	return nil
 }
 
-// inherit copies owner, mode and time of the directories bare in root from the layers below,
-// topmost first, because overlayfs shows the attributes of the uppermost directory.
-func inherit(root string, bare, lowers []string) error {
-	for _, dir := range bare {
+// inherit copies owner, mode and time of directories in root from the layers below, topmost first, because overlayfs shows the
+// attributes of the uppermost directory. bare is the file from writeBare, which inherit removes.
+func inherit(root, bare string, lowers []string) error {
+	f, err := os.Open(bare)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	for in := bufio.NewReader(f); ; {
+		dir, err := in.ReadString(0)
+		if err == io.EOF {
+			return os.Remove(bare)
+		} else if err != nil {
+			return err
+		}
+		dir = strings.TrimSuffix(dir, "\x00")
 		own, err := findDir([]string{root}, dir)
 		if err != nil {
 			return err
@@ -187,7 +213,6 @@ func inherit(root string, bare, lowers []string) error {
 			return fmt.Errorf("attributes of %s: %w", dir, err)
 		}
 	}
-	return nil
 }
 
 func copyAttributes(from, to string) error {
