@@ -82,9 +82,13 @@ func (k *Kind) newErrors(validate func(Object) field.ErrorList, obj, old Object)
 	if len(errs) == 0 || k.Schema != nil {
 		return errs
 	}
+	tolerated := validate(old)
+	if len(tolerated) == 0 { // spares the keys, each of which may quote a long value
+		return errs
+	}
 	key := func(e *field.Error) string { return listIndex.ReplaceAllString(e.Field, "") + e.ErrorBody() }
 	stored := map[string]int{}
-	for _, e := range validate(old) {
+	for _, e := range tolerated {
 		stored[key(e)]++
 	}
 	return slices.DeleteFunc(errs, func(e *field.Error) bool {

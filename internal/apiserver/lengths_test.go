@@ -97,3 +97,17 @@ func TestStoredLongListsMayStayButNotGrow(t *testing.T) {
 	_, err = c.delete(resource, "demo", "web", policy(metav1.DeletePropagationForeground))
 	wants(t, err, nil, "")
 }
+
+// Kubernetes' validation quotes all owners once for each further controller.
+func TestLongValuesDoNotMultiplyErrors(t *testing.T) {
+	uid := strings.Repeat("u", 300)
+	var owners []string
+	for i := range 200 {
+		owners = append(owners, fmt.Sprintf("{apiVersion: v1, kind: Pod, name: p%d, uid: %s, controller: true}", i, uid))
+	}
+	_, err := local(t).create("configmaps", "demo", "metadata: {name: a, ownerReferences: ["+strings.Join(owners, ", ")+"]}")
+	message := fmt.Sprint(err)
+	if !strings.Contains(message, "Only one reference can have Controller") || len(message) > 1<<20 {
+		t.Errorf("the error has %d bytes: %.100s; want a refusal of the owners in at most 1 MiB", len(message), message)
+	}
+}

@@ -102,13 +102,30 @@ func Conflict(resource, name string, why error) error {
 	return wrap(apierrors.NewConflict(parse(resource), name, why), why)
 }
 
-// maxCauses limits the validation errors in one response.
-const maxCauses = 200
+const (
+	// maxCauses limits the validation errors in one response.
+	maxCauses = 200
+	// maxCauseBytes is the length after which no further error is named. Each error may quote the same long value.
+	maxCauseBytes = 512 << 10
+)
+
+// namedCauses returns how many errors a response names.
+func namedCauses(errs field.ErrorList) int {
+	length := 0
+	for i, e := range errs {
+		if i == maxCauses || length > maxCauseBytes {
+			return i
+		}
+		length += len(e.Error())
+	}
+	return len(errs)
+}
 
 // Invalid returns the error `Deployment.apps "x" is invalid: ` with one cause per validation error.
 func Invalid(kind, name string, errs field.ErrorList) error {
-	if more := len(errs) - maxCauses; more > 0 {
-		errs = append(errs[:maxCauses:maxCauses], field.Invalid(nil, field.OmitValueType{}, fmt.Sprintf("and %d errors more", more)))
+	named := namedCauses(errs)
+	if more := len(errs) - named; more > 0 {
+		errs = append(errs[:named:named], field.Invalid(nil, field.OmitValueType{}, fmt.Sprintf("and %d errors more", more)))
 	}
 	return wrap(apierrors.NewInvalid(schema.ParseGroupKind(kind), name, errs), nil)
 }
