@@ -27,7 +27,7 @@ type Limits struct {
 	// count.
 	Reads, Writes int
 	// Bodies bounds the bytes of all request bodies together. A body counts from
-	// its first byte until the request is answered.
+	// its first byte until the request is answered. Anonymous requests have an eighth as much of their own.
 	Bodies int64
 	// Answers bounds the bytes of large gRPC responses that are not sent yet.
 	Answers int64
@@ -59,10 +59,10 @@ func (l Limits) orDefault() Limits {
 // is safe for concurrent use.
 type Flight struct {
 	reads, writes, bodies, answers, slow *pool
-	// anonymous replaces reads and writes for requests without credentials. One machine or tenant can have enough addresses to
-	// empty a pool.
-	anonymous *pool
-	untrusted *connbudget.Budget
+	// For requests without credentials, anonymous replaces reads and writes, and anonymousBodies replaces bodies. One machine or
+	// tenant can have enough addresses to empty a pool.
+	anonymous, anonymousBodies *pool
+	untrusted                  *connbudget.Budget
 
 	time time.Duration
 }
@@ -74,7 +74,7 @@ func NewFlight(l Limits) *Flight {
 	return &Flight{
 		reads: newPool(int64(l.Reads)), writes: newPool(int64(l.Writes)), anonymous: newPool(int64(l.Reads)),
 		bodies: newPool(l.Bodies), answers: newPool(l.Answers), slow: newPool(slowMessages), time: l.Time,
-		untrusted: connbudget.New(l.Untrusted),
+		anonymousBodies: newPool(l.Bodies / 8), untrusted: connbudget.New(l.Untrusted),
 	}
 }
 
@@ -107,7 +107,11 @@ const bodyCost = 16 << 10
 // receive reads the request body. Its bytes count against the user's part of
 // Limits.Bodies until release is called.
 func (s *Server) receive(c *call) (release func(), err error) {
-	room := s.flight.bodies.reservation(c.user, c.r.RemoteAddr)
+	bodies := s.flight.bodies
+	if c.user.Name == authn.Anonymous {
+		bodies = s.flight.anonymousBodies
+	}
+	room := bodies.reservation(c.user, c.r.RemoteAddr)
 	defer func() {
 		if err != nil {
 			room.leave()

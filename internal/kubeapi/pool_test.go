@@ -48,7 +48,14 @@ func (c *cluster) editors(t *testing.T, users ...string) {
 // first response, which is 100 if the server waits for the body.
 func (c *cluster) begin(t *testing.T, request string, certs ...tls.Certificate) int {
 	t.Helper()
-	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: time.Minute}, Config: &tls.Config{InsecureSkipVerify: true, Certificates: certs}}
+	return c.beginFrom(t, "127.0.0.1", request, certs...)
+}
+
+// beginFrom is begin for a client with the given address.
+func (c *cluster) beginFrom(t *testing.T, address, request string, certs ...tls.Certificate) int {
+	t.Helper()
+	from := &net.Dialer{Timeout: time.Minute, LocalAddr: &net.TCPAddr{IP: net.ParseIP(address)}}
+	d := tls.Dialer{NetDialer: from, Config: &tls.Config{InsecureSkipVerify: true, Certificates: certs}}
 	conn, err := d.DialContext(t.Context(), "tcp", strings.TrimPrefix(c.url, "https://"))
 	if err != nil {
 		t.Fatal(err)
@@ -120,6 +127,29 @@ func TestBodiesAreBounded(t *testing.T) {
 	}
 	if a := c.doAs(t, ann, "POST", maps, `{"metadata":{"name":"b"},"data":{"k":"`+strings.Repeat("x", 60<<10)+`"}}`); a.StatusCode != 429 {
 		t.Errorf("a body that is too much for now is answered with %d", a.StatusCode)
+	}
+}
+
+// A namespace's admin can let anonymous clients write there, and each of its pods has an address.
+func TestAnonymousBodiesLockOutNoUser(t *testing.T) {
+	c := start(t, options{config: func(cfg *kubeapi.Config) { cfg.Limits = kubeapi.Limits{Bodies: 512 << 10} }})
+	c.editors(t, "ann")
+	const binding = `{"metadata":{"name":"all"},"roleRef":{"kind":"ClusterRole","name":"editor"},
+		"subjects":[{"kind":"User","name":"system:anonymous"}]}`
+	if a := c.do(t, "POST", "/apis/rbac.authorization.k8s.io/v1/namespaces/demo/rolebindings", binding); a.StatusCode != 201 {
+		t.Fatalf("create the binding: %d %s, want 201", a.StatusCode, a.text)
+	}
+	if a := c.doAs(t, c.http(t), "POST", maps, `{"metadata":{"name":"a"}}`); a.StatusCode != 201 {
+		t.Errorf("an anonymous write is answered with %d %s, want 201", a.StatusCode, a.text)
+	}
+	for host := range 6 {
+		for range 16 {
+			c.beginFrom(t, fmt.Sprint("127.0.0.", host+2), "POST "+maps)
+		}
+	}
+	ann := c.http(t, c.certificate(t, pki.Request{User: "ann", Life: time.Hour}))
+	if a := c.doAs(t, ann, "POST", maps, `{"metadata":{"name":"b"}}`); a.StatusCode != 201 {
+		t.Errorf("a user's write is answered with %d %s, want 201", a.StatusCode, a.text)
 	}
 }
 
