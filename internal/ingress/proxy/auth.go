@@ -197,6 +197,9 @@ func (a *authenticator) authResponse() (*http.Response, error) {
 		return nil, err
 	}
 	discard(res)
+	if isGRPCAnswer(res) {
+		return nil, errGRPCAnswer
+	}
 	return res, nil
 }
 

@@ -182,3 +182,34 @@ func TestConnectionHidesNoHeaderFromTheAuthServer(t *testing.T) {
 		}
 	}
 }
+
+// A proxy in front of the authentication server, here the Gateway itself, refuses gRPC's content type with the status 200.
+func TestGRPCRefusalAdmitsNobody(t *testing.T) {
+	b := newBed(t)
+	p := b.serveRules()
+	app := rule("/", b.echo("app"))
+	app.ExternalAuth = &routing.ExternalAuth{URL: "http://" + b.address(1) + "/verify"}
+	grpcApp := rule("/", b.echo("app"))
+	grpcApp.ExternalAuth = app.ExternalAuth
+	grpcApp.Conditions = &routing.Conditions{GRPC: true}
+	server := rule("/verify", b.backend("auth", b.endpoint(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("X-Token") != "good" {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	})))
+	p.host(1, "", "a.test", app)
+	for _, c := range []struct {
+		name        string
+		routes      []*routing.Route
+		token, want string
+	}{
+		{"the server has no route", nil, "bad", "500"},
+		{"a GRPCRoute has the server's path", []*routing.Route{grpcApp}, "bad", "500"},
+		{"the server refuses", []*routing.Route{server}, "bad", "401"},
+		{"the server admits", []*routing.Route{server}, "good", "app"},
+	} {
+		p.host(1, "", "", c.routes...)
+		p.apply()
+		equal(t, c.name, b.get("http://a.test/", "Content-Type: application/grpc", "X-Token: "+c.token).result(), c.want)
+	}
+}

@@ -80,6 +80,9 @@ func (a *authenticator) checkResponse() (*http.Response, []byte, error) {
 	if res.StatusCode < http.StatusOK {
 		return nil, nil, fmt.Errorf("the server answered %d", res.StatusCode)
 	}
+	if isGRPCAnswer(res) {
+		return nil, nil, errGRPCAnswer
+	}
 	body, err := io.ReadAll(io.LimitReader(res.Body, maxAuthBody))
 	return res, body, err
 }

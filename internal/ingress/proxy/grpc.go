@@ -1,18 +1,27 @@
 package proxy
 
 import (
+	"errors"
 	"net/http"
 	"strings"
 )
 
-func isGRPC(r *http.Request) bool {
-	return strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc")
+// errGRPCAnswer is for an authentication server's 200 that admits nobody. Proxies in front of that server, ingressd included, refuse
+// with this status if the client has sent gRPC's content type.
+var errGRPCAnswer = errors.New("the answer is a gRPC status, which admits nobody")
+
+func isGRPC(h http.Header) bool {
+	return strings.HasPrefix(h.Get("Content-Type"), "application/grpc")
+}
+
+func isGRPCAnswer(res *http.Response) bool {
+	return res.StatusCode == http.StatusOK && isGRPC(res.Header)
 }
 
 // wantsGRPCStatus reports whether a refusal must be a gRPC status.
 func (s *selection) wantsGRPCStatus() bool {
 	if s.route == nil {
-		return s.gateway != nil && isGRPC(s.req.in)
+		return s.gateway != nil && isGRPC(s.req.in.Header)
 	}
 	return s.route.Conditions != nil && s.route.Conditions.GRPC
 }

@@ -200,7 +200,7 @@ func (m *matcher) isExhausted(r *route, used meters) bool {
 func (m *matcher) compare(r *route, path string, used meters) fit {
 	namespace := r.Source.Namespace
 	c := r.Conditions
-	if c != nil && c.GRPC && !isGRPC(m.request) {
+	if c != nil && c.GRPC && !isGRPC(m.request.Header) {
 		return inNoReading
 	}
 	f := inAllReadings
