@@ -178,3 +178,23 @@ func TestParametersOnTheSegmentOfARoute(t *testing.T) {
 		}
 	})
 }
+
+// Tomcat drops parameters before it decodes, so .%3B is an ordinary segment for it, and ..; leads out of that segment only.
+func TestEscapedSemicolonPassesNoProtectedRoute(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		web := b.echo("web")
+		b.apply(
+			&routing.Route{Path: "/app/admin", BasicAuth: &routing.BasicAuth{}, Target: web},
+			&routing.Route{Path: "/admin", BasicAuth: &routing.BasicAuth{}, Target: web},
+			&routing.Route{Path: "/", Target: web},
+		)
+		for _, tt := range []struct{ target, want string }{
+			{"/x/..;/admin/.%3B/..;/users", "400"},
+			{"/x/..;/admin/.%3b/..;/users", "400"},
+			{"/files/a%3Bb.txt;jsessionid=1", "/files/a%3Bb.txt;jsessionid=1"},
+			{"/files/a%2F..%2Fb%3Bc", "/files/a%2F..%2Fb%3Bc"},
+		} {
+			equal(t, tt.target, b.target(tt.target, "a.test").pathOrStatus(), tt.want)
+		}
+	})
+}

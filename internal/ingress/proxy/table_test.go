@@ -115,7 +115,7 @@ func TestApplyReusesWhatDidNotChange(t *testing.T) {
 // and that a rewritten path stays in its directory.
 func FuzzMatch(f *testing.F) {
 	for _, seed := range []string{"/a/../admin", "/admin%2fx", "/x/..;/admin", `/a\..\admin`, "/files../x", "/files/%2e;%2F", "/a%25/%61",
-		"//a/admin", "/a//b", "/a//..%2Fadmin", "/a/b/..%2F..%2Fadmin", "/admin%0A", "/a/.%0D./admin"} {
+		"//a/admin", "/a//b", "/a//..%2Fadmin", "/a/b/..%2F..%2Fadmin", "/admin%0A", "/a/.%0D./admin", "/a/..;/admin/.%3B/..;/b"} {
 		f.Add(seed)
 	}
 	routes := []*routing.Route{

@@ -53,7 +53,16 @@ func newPath(escaped string) (Path, error) {
 			return Path{}, errAmbiguous
 		}
 	}
+	// Servlet containers drop parameters before they decode. No reading tells %3B from a semicolon, so .%3B/..; would lead elsewhere.
+	if hiddenDots && hasBothSemicolons(escaped) {
+		return Path{}, errAmbiguous
+	}
 	return Path{Escaped: escaped, Decoded: decoded, Readings: all[1:], hiddenDots: hiddenDots}, nil
+}
+
+// hasBothSemicolons reports whether a path has a literal semicolon and an escaped one.
+func hasBothSemicolons(escaped string) bool {
+	return strings.Contains(escaped, ";") && strings.Contains(strings.ToUpper(escaped), "%3B")
 }
 
 // resolveDots removes dot segments as RFC 3986 does. It reports false if the path climbs above the root.
