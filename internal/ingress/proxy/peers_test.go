@@ -198,3 +198,36 @@ func TestEscapedSemicolonPassesNoProtectedRoute(t *testing.T) {
 		}
 	})
 }
+
+func TestPathThatEndsAtASemicolonPassesNoProtectedRoute(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		web := b.echo("web")
+		routes := []*routing.Route{
+			{Path: "/shop/metrics", Match: routing.Exact, BasicAuth: &routing.BasicAuth{}, Target: web},
+			{Path: `/.*\.css`, Match: routing.Full, Target: web},
+			{Path: "/api/health", Match: routing.Prefix, Target: web},
+			{Path: "/shop", Match: routing.Prefix, Target: web},
+			{Path: "/map;v=1", Match: routing.Prefix, Target: web},
+			{Path: "/", Match: routing.Prefix, BasicAuth: &routing.BasicAuth{}, Target: web},
+		}
+		cases := []struct{ target, want string }{
+			{"/shop/metrics;/x", "400"},
+			{"/users;/x.css", "400"},
+			{"/api/health/a;x/y", "/api/health/a;x/y"},
+			{"/shop;v=1/a.css", "/shop;v=1/a.css"},
+			{"/map;v=1/tiles", "/map;v=1/tiles"},
+			{"/users;v=1/ann", "401"},
+		}
+		b.apply(routes...)
+		for _, tt := range cases {
+			equal(t, "Ingress: "+tt.target, b.target(tt.target, "a.test").pathOrStatus(), tt.want)
+		}
+		for _, r := range routes {
+			r.Backends = []routing.WeightedBackend{{Target: web, Weight: 1}}
+		}
+		b.serveRules(routes...)
+		for _, tt := range cases {
+			equal(t, "Gateway: "+tt.target, b.get("http://a.test"+tt.target).pathOrStatus(), tt.want)
+		}
+	})
+}

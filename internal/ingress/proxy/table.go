@@ -340,8 +340,29 @@ func (s site) rewritesAroundProtection(r *route, path string, m *meter) bool {
 	return false
 }
 
-// resolve returns the route that match gives for all readings of a path.
+// resolve is like commonRoute. It also fails if the part before a semicolon has a route with another protection: for some servers,
+// such as Fastify, the semicolon begins the query.
 func resolve(path urlpath.Path, match func(reading string) (*route, error)) (*route, error) {
+	r, err := commonRoute(path, match)
+	start, _, hasSemicolon := strings.Cut(path.Decoded, ";")
+	if err != nil || r == nil || !hasSemicolon {
+		return r, err
+	}
+	if r.regexp == nil && strings.Contains(r.path, ";") { // the route would refuse all its requests
+		return r, nil
+	}
+	other, err := match(start)
+	if err != nil {
+		return nil, err
+	}
+	if other != nil && other.protects() && !r.protectsLike(other) {
+		return nil, errAmbiguousPath
+	}
+	return r, nil
+}
+
+// commonRoute returns the route that match gives for all readings of a path.
+func commonRoute(path urlpath.Path, match func(reading string) (*route, error)) (*route, error) {
 	r, err := match(path.Decoded)
 	if err != nil {
 		return nil, err
