@@ -162,11 +162,15 @@ func putRecord(key api.Key, value any) store.Change {
 
 // putBackups sets up backups, with one series for the cluster's state and one for the claim.
 func putBackups(fields any) []store.Change {
-	series := decodeAs[struct{ State, Claim backupcatalog.Series }](fields)
+	series := decodeAs[struct {
+		State, Claim backupcatalog.Series
+		Location     string
+	}](fields)
 	series.State.Name = job.StateRepository
 	series.Claim.Name = "data"
 	series.Claim.VolumeUID = "PersistentVolume/v"
 	config := backupcatalog.Config{ID: "id", Since: noon.AddDate(0, 0, -3)}
+	config.Location.Address = series.Location
 	return []store.Change{
 		putRecord(backupcatalog.ConfigKey, config),
 		putRecord(config.Key(series.State.Name), series.State),

@@ -17,12 +17,15 @@ import (
 const Silence = "wherry.dev/silence"
 
 // limitQuiet makes a problem of each quiet cause that has lasting consequences outside its namespace. A tenant can make its own trouble
-// look intended, or new, for any length of time.
+// look intended, or new, for any length of time. So can a node, which would hide what was blamed on it, such as the failing
+// backups of a repository on its disk.
 func limitQuiet(s *search) {
 	for _, f := range s.Findings {
 		root := f.Root()
 		foreign := root.Namespace != "" && root.Namespace != f.Namespace
-		if foreign && !f.Quiet && !s.recent(f.Since, 10*patience) { // the time that a pod has for its start
+		blamesNode := root.Resource == nodes && f.Parent == root // the time of a pod behind its claim may be that of its start
+		lasting := !f.Quiet && !s.recent(f.Since, 10*patience)   // the time that a pod has for its start
+		if lasting && (foreign || blamesNode) {
 			root.Quiet = false
 		}
 	}

@@ -76,6 +76,21 @@ func TestQuietCauseSilencesNoProblemOfOthers(t *testing.T) {
 	}
 }
 
+// A node chooses the time in its condition, so it can have just become not ready for good.
+func TestQuietNodeSilencesNoProblemOfOthers(t *testing.T) {
+	const justNotReady = `spec: {taints: [{key: node.kubernetes.io/not-ready, effect: NoSchedule}]},
+		status: {conditions: [{type: Ready, status: "False", lastTransitionTime: "2030-01-01T12:00:00Z"}]}`
+	for _, tt := range []struct{ name, like, changes, want string }{
+		{"backups on the node", "backups overdue", `series: {location: "n2:/backups"}, n2: {` + justNotReady + `}`, "node n2"},
+		{"a pod without a node", "pod too large", `pod: {spec: {volumes: null}}, n2: {` + justNotReady + `}`, "node n2"},
+		{"the node's own pods and claims", "fine", `n1: {` + justNotReady + `}`, ""},
+	} {
+		if got := loud(broken(t, cases()[tt.like], patchOf("{"+tt.changes+"}")), "shop"); got != tt.want {
+			t.Errorf("%s: the problems are those of %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
+
 func TestLimitKeepsEveryNamespace(t *testing.T) {
 	r := &Report{}
 	for _, namespace := range []string{"eve", "eve", "eve", "shop"} {
