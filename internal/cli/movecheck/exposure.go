@@ -72,11 +72,27 @@ func (s *survey) checkTunnel(r *route, guards []guard) {
 // checkClientAddresses reports that a tunnel's visitors would appear to come from a private network. Unlike an allow list, the rules of
 // an authentication server or an application are not known.
 func (s *survey) checkClientAddresses() {
-	if len(s.routes) > 0 && len(s.settings.Ingress.TrustedProxies.Prefixes()) == 0 && s.hasTunnel() {
+	trusted := s.settings.Ingress.TrustedProxies.Prefixes()
+	if len(s.routes) == 0 || !s.hasTunnel() {
+		return
+	}
+	if len(trusted) == 0 {
 		s.report.add(NotChecked, "the tunnel or proxy in front", "authentication servers and applications would see its private address "+
 			"instead of the client's, and may then skip the login; put it into the setting ingress-trusted-proxies")
+		return
+	}
+	for _, o := range s.filter(runsTunnel) {
+		if !o.pod.Spec.HostNetwork && !within(parseNetworks(defaultPods), trusted) {
+			s.report.add(NotChecked, o, "is a tunnel whose visitors may count as local; if it leads to the ingress, put the new cluster's "+
+				"pod network, by default %s, into the setting ingress-trusted-proxies", defaultPods)
+		}
 	}
 }
+
+// defaultPods is the default of pod-cidr, which is not in the input.
+const defaultPods = "10.244.0.0/16"
+
+func runsTunnel(o *object) bool { return tunnels.container(o) != nil }
 
 // detectsClients reports whether a policy takes the client's address from a proxy in front.
 func detectsClients(o *object) bool {
@@ -101,7 +117,6 @@ func hasPrivate(guards []guard) bool {
 
 // hasTunnel reports whether the input shows a tunnel or a proxy in front of any route.
 func (s *survey) hasTunnel() bool {
-	runsTunnel := func(o *object) bool { return tunnels.container(o) != nil }
 	return slices.ContainsFunc(s.objects, runsTunnel) || slices.ContainsFunc(s.extensions, detectsClients) ||
 		slices.ContainsFunc(s.proxies, (*proxy).isBehindProxy)
 }

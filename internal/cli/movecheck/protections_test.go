@@ -433,3 +433,20 @@ func TestEntryPointsThatARouteIsNotOn(t *testing.T) {
 		{"one host on both", strings.Replace(pair("web", "websecure"), "b.test", "a.test", 1), NotChecked, ""},
 	})
 }
+
+// Traefik's trustedIPs usually name k3s' pod network or Cloudflare's servers. Neither has the tunnel's pod after the move.
+func TestTrustedProxiesIncludeTheTunnel(t *testing.T) {
+	trusting := func(networks, pod string) string {
+		return ingress("a", "wherry", "/", nginx+"allowlist-source-range: 10.0.0.0/8") + workload("image: cloudflare/cloudflared", pod) +
+			manifest("v1/ConfigMap", "wherry, namespace: kube-system", "ingress-trusted-proxies: "+networks)
+	}
+	const want = "Deployment default/proxy: is a tunnel"
+	expectFindings(t, []findingCase{
+		{"the former pod network", trusting("10.42.0.0/16", ""), NotChecked, want},
+		{"Cloudflare's servers", trusting("173.245.48.0/20", ""), NotChecked, want},
+		{"one node's pods", trusting("10.244.1.0/24", ""), NotChecked, want},
+		{"the pod network", trusting("10.244.0.0/16", ""), NotChecked, ""},
+		{"a wider network", trusting("10.0.0.0/8", ""), NotChecked, ""},
+		{"on the host's network", trusting("192.168.1.2", "hostNetwork: true"), NotChecked, ""},
+	})
+}
