@@ -1,6 +1,7 @@
 package movecheck
 
 import (
+	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -140,7 +141,7 @@ func (s *survey) checkEntryPoints(r *route, guards []guard) {
 		if len(names) == 0 {
 			names = []string{"web", "websecure"}
 		}
-		if other.sharesHost(r) {
+		if other.sharesHost(r) && other.hasPathsOf(r) {
 			own = append(own, names...)
 		} else {
 			others = append(others, names...)
@@ -152,12 +153,43 @@ func (s *survey) checkEntryPoints(r *route, guards []guard) {
 		case slices.ContainsFunc(own, func(n string) bool { return strings.EqualFold(n, name) }):
 		case isPublic(name): // entryPointGuards has found it
 		case isPrivate(name), isOneOf(name, "traefik metrics"):
+		case onlyRedirects(name, proxiesOf(s.proxies, r)):
 		case isOneOf(name, "web http") && !s.hasTunnel(): // Wherry redirects to HTTPS, except for a trusted proxy
 		default:
 			s.report.add(NotChecked, r.object, "not on Traefik's entry point %s, whose clients would get through on Wherry; if those "+
-				"include the Internet, annotate each private route with %sallowlist-source-range", name, nginx)
+				"include the Internet, annotate each private route with %sallowlist-source-range, and put each public route on that "+
+				"entry point", name, nginx)
 		}
 	}
+}
+
+// onlyRedirects reports whether an entry point of Traefik sends all its clients to another entry point.
+func onlyRedirects(entryPoint string, proxies []*proxy) bool {
+	key := "entrypoints." + strings.ToLower(entryPoint) + ".http.redirections.entrypoint."
+	mayServe := func(p *proxy) bool { return p.options[key+"to"] == "" || p.options[key+"priority"] != "" }
+	return len(proxies) > 0 && !slices.ContainsFunc(proxies, mayServe)
+}
+
+// hasPathsOf reports whether an Ingress or an IngressRoute serves all paths, or each path of another route.
+func (r *route) hasPathsOf(other *route) bool {
+	paths := r.paths()
+	isMissing := func(path string) bool { return !slices.Contains(paths, path) }
+	return slices.Contains(paths, "/") || !slices.ContainsFunc(other.paths(), isMissing)
+}
+
+// paths returns the paths of an Ingress. An IngressRoute's match stands for its paths, unless it names only hosts.
+func (r *route) paths() (list []string) {
+	for _, p := range at(r.spec(), "rules.http.paths") {
+		list = append(list, cmp.Or(text(p, "path"), "/"))
+	}
+	for _, match := range texts(r.spec(), "routes.match") {
+		rest := strings.ReplaceAll(traefikHosts().ReplaceAllString(match, ""), "PathPrefix(`/`)", "")
+		list = append(list, cmp.Or(strings.Trim(rest, " &|()\n"), "/"))
+	}
+	if has(r.spec(), "defaultBackend") {
+		list = append(list, "/")
+	}
+	return list
 }
 
 // entryPointsOf returns the entry points of an Ingress or an IngressRoute, or nil if it is on all.

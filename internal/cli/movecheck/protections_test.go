@@ -450,3 +450,30 @@ func TestTrustedProxiesIncludeTheTunnel(t *testing.T) {
 		{"on the host's network", trusting("192.168.1.2", "hostNetwork: true"), NotChecked, ""},
 	})
 }
+
+func TestEntryPointWithOnePathOfAHost(t *testing.T) {
+	traefik := func(flags string) string {
+		return workload("image: traefik, args: [--entryPoints.web.address=:80, "+flags+"]", "") +
+			manifest("v1/Service", "proxy", "type: LoadBalancer, selector: {app: proxy}, ports: [{port: 80}]")
+	}
+	on := func(name, path, entryPoints string) string {
+		return ingress(name, "traefik", path, traefikRouter+"entrypoints: '"+entryPoints+"'")
+	}
+	matching := func(name, paths, entryPoint string) string {
+		return manifest("traefik.io/v1alpha1/IngressRoute", name,
+			"entryPoints: ["+entryPoint+"], routes: [{match: 'Host(`a.test`)"+paths+"'}]")
+	}
+	tunnel := strings.ReplaceAll(workload("image: cloudflare/cloudflared", ""), "proxy", "tunnel") +
+		manifest("v1/ConfigMap", "wherry, namespace: kube-system", "ingress-trusted-proxies: 10.244.0.0/16")
+	twoHosts := on("a", "/", "websecure") + strings.Replace(on("b", "/", ""), "a.test", "b.test", 1) + tunnel
+	const want = "default/a: not on Traefik's entry point "
+	expectFindings(t, []findingCase{
+		{"Ingress for a webhook", traefik("") + on("a", "/", "web") + on("b", "/hook", "websecure"), NotChecked, want + "websecure"},
+		{"IngressRoute for a webhook", traefik("") + matching("a", "", "websecure") + matching("b", " && PathPrefix(`/hook`)", "edge"),
+			NotChecked, want + "edge"},
+		{"the same path", traefik("") + on("a", "/x", "web") + on("b", "/x", "websecure"), NotChecked, ""},
+		{"the whole host", traefik("") + matching("a", " && Path(`/x`)", "web") + matching("b", "", "websecure"), NotChecked, ""},
+		{"port 80 serves", traefik("") + twoHosts, NotChecked, want + "web,"},
+		{"port 80 redirects", traefik("--entryPoints.web.http.redirections.entryPoint.to=:443") + twoHosts, NotChecked, ""},
+	})
+}
