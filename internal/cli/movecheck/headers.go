@@ -2,6 +2,7 @@ package movecheck
 
 import (
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -18,36 +19,103 @@ var (
 	headerStatement = lazyregexp.New(`(?:proxy_set_header|http-request\s+(?:del|set)-header)\s+(\S+)|more_\w+_input_headers([^;]+)`)
 )
 
+// anyHeader is the expression for the headers of an authentication server that the input does not name.
+const anyHeader = ".+"
+
 // checkIdentityHeaders reports the configuration that keeps clients from forging their identity, other than a login's list of headers.
 func (s *survey) checkIdentityHeaders() {
+	users := s.users()
 	for _, o := range s.extensions {
-		reportHeaders(o, objectHeaders(o), s.report)
+		s.reportHeaders(o, objectHeaders(o), users[o])
 	}
 	for _, p := range s.proxies {
-		reportHeaders(p.object, p.headers(s.cluster, s.report), s.report)
+		s.reportHeaders(p.object, p.headers(s.cluster, s.report), users[p.object])
 	}
 	for _, r := range s.routes {
 		for key, value := range r.Annotations {
-			if mentions(key, "snippet config-backend") {
-				reportHeaders(r.object, snippetHeaders(value), s.report)
+			if mentions(key, "snippet config-backend") && key != nginx+"auth-snippet" { // that one is for the authentication server
+				s.reportHeaders(r.object, snippetHeaders(value), []*route{r})
 			}
 		}
 	}
 }
 
-func reportHeaders(o *object, headers []string, r *report) {
-	if len(headers) == 0 {
+// users returns the routes to which each proxy, middleware and policy is known to apply.
+func (s *survey) users() map[*object][]*route {
+	users := map[*object][]*route{}
+	for _, r := range s.routes {
+		proxies := proxiesOf(s.proxies, r)
+		for _, p := range proxies {
+			users[p.object] = append(users[p.object], r)
+		}
+		t := &traefik{objects: s.extensions, proxies: proxies, seen: map[*object]bool{}}
+		t.guards(r) // fills seen
+		for o := range t.seen {
+			users[o] = append(users[o], r)
+		}
+		_, pods := front(s.cluster, r, proxies)
+		for _, p := range s.policies {
+			if p.covers(r, pods) && len(p.guards(r)) > 0 {
+				users[p.object] = append(users[p.object], r)
+			}
+		}
+	}
+	return users
+}
+
+// reportHeaders reports the headers that one of an object's routes would pass on. If its routes are not known, all count.
+func (s *survey) reportHeaders(o *object, headers []string, routes []*route) {
+	if len(routes) == 0 {
+		routes = s.routes
+	}
+	names := slices.DeleteFunc(splitList(strings.ToLower(strings.Join(headers, ","))), func(name string) bool {
+		return len(routes) > 0 && !slices.ContainsFunc(routes, func(r *route) bool { return s.passesHeader(r, name) })
+	})
+	if len(names) == 0 {
 		return
 	}
-	names := splitList(strings.ToLower(strings.Join(headers, ",")))
 	slices.Sort(names)
-	r.add(NotChecked, o, "keeps clients from sending %s, which Wherry may pass on; for each application that trusts such a header, name "+
-		"it in auth-response-headers, or remove it by an HTTPRoute's RequestHeaderModifier", strings.Join(slices.Compact(names), ", "))
+	names = slices.Compact(names)
+	if i := slices.Index(names, anyHeader); i >= 0 {
+		names[i] = "the headers of its authentication server"
+	}
+	s.report.add(NotChecked, o, "keeps clients from sending %s, which Wherry may pass on; for each application that trusts such a header, "+
+		"put its full name into auth-response-headers, or remove it by an HTTPRoute's RequestHeaderModifier", strings.Join(names, ", "))
 }
+
+// passesHeader reports whether a route, or the routes that replace it, would pass a client's header to the application.
+func (s *survey) passesHeader(r *route, header string) bool {
+	if r.isForeign() {
+		next := slices.DeleteFunc(slices.Clone(s.routes), func(other *route) bool { return !other.succeeds(r) })
+		return len(next) == 0 || slices.ContainsFunc(next, func(other *route) bool { return s.passesHeader(other, header) })
+	}
+	if namesHeader(splitList(strings.Join(r.annotated("auth-response-headers"), ",")), header) {
+		return false
+	}
+	rules := at(r.spec(), "rules")
+	return len(rules) == 0 || slices.ContainsFunc(rules, func(rule any) bool {
+		return !namesHeader(texts(rule, "filters.requestHeaderModifier.remove", "filters.requestHeaderModifier.set.name",
+			"filters.externalAuth.http.allowedResponseHeaders"), header)
+	})
+}
+
+// namesHeader reports whether a list has a header or, for an expression or a wildcard, a full name that matches.
+func namesHeader(names []string, header string) bool {
+	if !isExpression(header) {
+		header = "^" + header + "$"
+	}
+	re, err := regexp.Compile("(?i)" + header)
+	return err == nil && slices.ContainsFunc(names, func(name string) bool { return !isExpression(name) && re.MatchString(name) })
+}
+
+func isExpression(header string) bool { return strings.ContainsAny(header, "^$*+?|([") }
 
 // identityHeaders returns the names that match identityHeader.
 func identityHeaders(names ...string) []string {
-	return slices.DeleteFunc(names, func(name string) bool { return !identityHeader().MatchString(strings.ToLower(name)) })
+	return slices.DeleteFunc(names, func(name string) bool {
+		name = strings.ToLower(name)
+		return !identityHeader().MatchString(name) || isOneOf(name, "remote-addr remote-host remote-port x-auth-request-redirect")
+	})
 }
 
 // objectHeaders returns the identity headers, or expressions for them, that an object of Traefik, Envoy Gateway or Istio controls.
@@ -59,6 +127,14 @@ func objectHeaders(o *object) []string {
 	}
 	fromLogin := texts(o.spec(), "forwardAuth.authResponseHeadersRegex", "*.headerField", "jwt.providers.claimToHeaders.header",
 		"basicAuth.forwardUsernameHeader")
+	for _, name := range texts(o.spec(), "extAuth.http.headersToBackend") {
+		if isExpression(name) {
+			fromLogin = append(fromLogin, name)
+		}
+	}
+	if text(o.spec(), "action") == "CUSTOM" || has(o.spec(), "extAuth.grpc") && !asksFilter(o) {
+		fromLogin = append(fromLogin, anyHeader)
+	}
 	return append(identityHeaders(changed...), fromLogin...)
 }
 

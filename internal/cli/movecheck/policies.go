@@ -133,12 +133,12 @@ func envoyExtensionGuards(o *object) (list []guard) {
 func securityGuards(o *object) (list []guard) {
 	source := o.String()
 	spec := o.spec()
-	asksFilter := mentions(text(spec, "extAuth.*.backendRefs.name", "extAuth.*.backendRef.name"), "crowdsec bouncer")
-	if asksFilter {
+	if asksFilter(o) {
 		list = append(list, guard{kind: filter, source: source})
 	}
-	if has(spec, "oidc", "jwt", "basicAuth", "apiKeyAuth") || has(spec, "extAuth") && !asksFilter {
-		list = append(list, guard{kind: login, source: source, headers: texts(spec, "extAuth.http.headersToBackend")})
+	if has(spec, "oidc", "jwt", "basicAuth", "apiKeyAuth") || has(spec, "extAuth") && !asksFilter(o) {
+		headers := slices.DeleteFunc(texts(spec, "extAuth.http.headersToBackend"), isExpression) // objectHeaders has the wildcards
+		list = append(list, guard{kind: login, source: source, headers: headers})
 	}
 	byAction := map[string][]string{}
 	for _, rule := range at(spec, "authorization.rules") {
@@ -157,6 +157,11 @@ func securityGuards(o *object) (list []guard) {
 		list = append(list, guard{kind: unknown, source: source})
 	}
 	return list
+}
+
+// asksFilter reports whether the external server of a SecurityPolicy is a filter, and no login.
+func asksFilter(o *object) bool {
+	return mentions(text(o.spec(), "extAuth.*.backendRefs.name", "extAuth.*.backendRef.name"), "crowdsec bouncer")
 }
 
 // asksMoreThanAddress reports whether a rule of a SecurityPolicy depends on headers, claims, methods or the like.

@@ -477,3 +477,38 @@ func TestEntryPointWithOnePathOfAHost(t *testing.T) {
 		{"port 80 redirects", traefik("--entryPoints.web.http.redirections.entryPoint.to=:443") + twoHosts, NotChecked, ""},
 	})
 }
+
+func TestHeadersThatAreReplaced(t *testing.T) {
+	const headers = withLogin + ", " + nginx + "auth-response-headers: "
+	service := manifest("v1/Service", "proxy", "type: LoadBalancer, selector: {app: proxy}, ports: [{port: 80}]")
+	traefik := func(annotations string) string {
+		return workload("image: traefik, args: [--entryPoints.web.address=:80]", "") + service +
+			manifest("traefik.io/v1alpha1/Middleware", "x", `headers: {customRequestHeaders: {Remote-User: ""}}`) +
+			ingress("a", "traefik", "/", traefikRouter+"middlewares: default-x@kubernetescrd, "+annotations) +
+			ingress("unrelated", "traefik", "/b/", "")
+	}
+	snippet := func(key, text string) string { return service + nginxWith("", nginx+key+"-snippet: '"+text+"', ") }
+	class := manifest("gateway.networking.k8s.io/v1/GatewayClass", "old", "controllerName: envoy")
+	with := func(manifests, annotations string) string { return class + annotate(manifests, "APP", annotations) }
+	wildcard := envoy("SecurityPolicy", onRoute, "extAuth: {http: {headersToBackend: [x-authentik-*]}}")
+	grpc := envoy("SecurityPolicy", onRoute, "extAuth: {grpc: {}}")
+	custom := istio("action: CUSTOM, rules: [{}]")
+	early := manifest("gateway.envoyproxy.io/v1alpha1/ClientTrafficPolicy", "p", "headers: {earlyRequestHeaders: {remove: [Remote-User]}}")
+	const filter = "filters: [{type: RequestHeaderModifier, requestHeaderModifier: {remove: [remote-user]}}]"
+	const want = "keeps clients from sending "
+	expectFindings(t, []findingCase{
+		{"another header", traefik(headers + "Remote-Name"), NotChecked, want + "remote-user"},
+		{"named for auth-url", traefik(headers + "Remote-User"), NotChecked, ""},
+		{"no filter", with(httpRoute("")+early, ""), NotChecked, want + "remote-user"},
+		{"removed by a filter", with(httpRoute(filter)+early, ""), NotChecked, ""},
+		{"literal wildcard", with(wildcard, headers+"x-authentik-*"), NotChecked, want + "x-authentik-*"},
+		{"names for a wildcard, checked", with(wildcard, headers+"X-authentik-username"), NotChecked, ""},
+		{"names for a wildcard, not open", with(wildcard, headers+"X-authentik-username"), Open, ""},
+		{"gRPC", with(grpc, withLogin), NotChecked, want},
+		{"Istio", with(custom, withLogin), NotChecked, want},
+		{"Istio, with headers", with(custom, headers+"Remote-User"), NotChecked, ""},
+		{"no identity", snippet("configuration", "proxy_set_header Remote-Host $a; proxy_set_header X-Auth-Request-Redirect $b;"),
+			NotChecked, ""},
+		{"for the authentication server", snippet("auth", "proxy_set_header X-Auth-Token a;"), NotChecked, ""},
+	})
+}
