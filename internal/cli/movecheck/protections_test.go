@@ -512,3 +512,31 @@ func TestHeadersThatAreReplaced(t *testing.T) {
 		{"for the authentication server", snippet("auth", "proxy_set_header X-Auth-Token a;"), NotChecked, ""},
 	})
 }
+
+// On a rented server, people bind the proxy to the server's address in a tailnet, or to loopback behind a tunnel.
+func TestProxyAtAPrivateAddress(t *testing.T) {
+	with := func(container, pod, service string) string {
+		return workload(container, pod) + ingress("a", "null", "/", "") +
+			manifest("v1/Service", "proxy", "selector: {app: proxy}, ports: [{port: 80}], "+service)
+	}
+	hostPort := func(address string) string {
+		return with("image: traefik, ports: [{containerPort: 80, hostPort: 80, hostIP: '"+address+"'}]", "", "")
+	}
+	entryPoints := func(web, websecure string) string {
+		return with("image: traefik, args: ['--entryPoints.metrics.address=:9100', '--entryPoints.web.address="+web+
+			"', '--entryPoints.websecure.address="+websecure+"']", "hostNetwork: true", "")
+	}
+	const want = "default/a (a.test): has a private address"
+	expectFindings(t, []findingCase{
+		{"host port in a tailnet", hostPort("100.100.1.2"), Open, want},
+		{"host port on loopback", hostPort("127.0.0.1"), Open, want},
+		{"host port in the LAN", hostPort("192.168.1.2"), Open, ""},
+		{"external address in a tailnet", with("image: traefik", "", "externalIPs: [100.100.1.2]"), Open, want},
+		{"one external address in the LAN", with("image: traefik", "", "externalIPs: [100.100.1.2, 192.168.1.2]"), Open, ""},
+		{"load balancer in a tailnet", with("image: traefik", "", "type: LoadBalancer, loadBalancerIP: 100.100.1.2"), Open, want},
+		{"entry points in a tailnet", entryPoints("100.100.1.2:80/tcp", "100.100.1.2:443"), Open, want},
+		{"one entry point at all addresses", entryPoints("100.100.1.2:80", ":443"), Open, ""},
+		{"nginx on loopback", with("image: ingress-nginx/controller, args: [--watch-ingress-without-class, --configmap=default/c]",
+			"hostNetwork: true", "") + manifest("v1/ConfigMap", "c", "bind-address: 127.0.0.1"), Open, want},
+	})
+}

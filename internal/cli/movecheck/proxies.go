@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 
@@ -305,14 +306,30 @@ const ciliumRangesPolicy = "service.cilium.io/src-ranges-policy"
 
 // isOnLAN reports whether other machines can reach a Service without a tunnel.
 func isOnLAN(spec any, defaultType string) bool {
-	if staysInstalled(text(spec, "loadBalancerClass")) {
+	if staysInstalled(text(spec, "loadBalancerClass")) || !reachesLAN(text(spec, "loadBalancerIP")) {
 		return false
 	}
-	return cmp.Or(text(spec, "type"), defaultType) != "ClusterIP" || has(spec, "externalIPs")
+	return cmp.Or(text(spec, "type"), defaultType) != "ClusterIP" || slices.ContainsFunc(texts(spec, "externalIPs"), reachesLAN)
 }
 
 // isOnLAN reports whether the proxy listens on its nodes' addresses.
 func (p *proxy) isOnLAN() bool {
-	hasHostPort := func(port corev1.ContainerPort) bool { return port.HostPort != 0 }
-	return p.pod.Spec.HostNetwork || slices.ContainsFunc(p.program.container(p.object).Ports, hasHostPort)
+	if !p.pod.Spec.HostNetwork {
+		isPublished := func(port corev1.ContainerPort) bool { return port.HostPort != 0 && reachesLAN(port.HostIP) }
+		return slices.ContainsFunc(p.program.container(p.object).Ports, isPublished)
+	}
+	addresses := splitList(p.options["bind-address"])
+	for _, key := range p.keys("entrypoints.") {
+		if strings.HasSuffix(key, ".address") && !isOneOf(strings.Split(key, ".")[1], "traefik metrics") {
+			host, _, _ := net.SplitHostPort(p.options[key]) // empty for all addresses
+			addresses = append(addresses, host)
+		}
+	}
+	return len(addresses) == 0 || slices.ContainsFunc(addresses, reachesLAN)
+}
+
+// reachesLAN reports whether an address to listen on is neither loopback nor in a tailnet. It may be empty.
+func reachesLAN(address string) bool {
+	listed := parseNetworks(address)
+	return len(listed) == 0 || !within(listed, parseNetworks("127.0.0.0/8,::1,100.64.0.0/10,fd7a:115c:a1e0::/48"))
 }
