@@ -57,6 +57,17 @@ func (s *survey) checkClasses() {
 	}
 }
 
+// checkUnserved reports an unprotected Ingress without a class that the present controllers ignore.
+func (s *survey) checkUnserved(r *route) {
+	if r.resource != ingressResource || r.className != "" || r.isProtected() {
+		return
+	}
+	if len(s.proxies) > 0 && !slices.ContainsFunc(s.proxies, func(p *proxy) bool { return p.servesWithoutClass(r) }) {
+		s.report.add(Open, r, "has no class, so no controller in the input serves it, but Wherry would; first delete it, or set "+
+			"spec.ingressClassName")
+	}
+}
+
 // checkTunnel reports the lists of addresses that would see a tunnel instead of its clients.
 func (s *survey) checkTunnel(r *route, guards []guard) {
 	if len(s.settings.Ingress.TrustedProxies.Prefixes()) > 0 || len(r.annotated(allowNames+" "+denyName)) == 0 {

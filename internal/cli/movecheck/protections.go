@@ -43,6 +43,7 @@ func checkProtections(c *cluster, routes []*route, r *report) {
 			s.checkGuard(rt, g)
 		}
 		s.checkController(rt)
+		s.checkUnserved(rt)
 		s.checkTunnel(rt, guards)
 		s.checkPaths(rt)
 		s.checkEntryPoints(rt, guards)

@@ -540,3 +540,22 @@ func TestProxyAtAPrivateAddress(t *testing.T) {
 			"hostNetwork: true", "") + manifest("v1/ConfigMap", "c", "bind-address: 127.0.0.1"), Open, want},
 	})
 }
+
+// A chart may bring an Ingress without a class, which has never been served.
+func TestIngressThatNoProxyServes(t *testing.T) {
+	with := func(image, flag, annotation string) string {
+		return workload("image: "+image+", args: ['"+flag+"']", "") + ingress("a", "null", "/", annotation)
+	}
+	const controller = "ingress-nginx/controller"
+	isDefault := ingressClass("nginx", "k8s.io/ingress-nginx", "ingressclass.kubernetes.io/is-default-class: 'true'")
+	const want = "default/a (a.test): has no class, so no controller"
+	expectFindings(t, []findingCase{
+		{"nginx", with(controller, "--v=1", ""), Open, want},
+		{"nginx takes it", with(controller, "--watch-ingress-without-class=true", ""), Open, ""},
+		{"nginx takes it, by a flag alone", with(controller, "--watch-ingress-without-class", ""), Open, ""},
+		{"default class", with(controller, "--v=1", "") + isDefault, Open, ""},
+		{"protected", with(controller, "--v=1", withLogin), Open, ""},
+		{"Traefik", with("traefik", "--providers.kubernetesingress", ""), Open, ""},
+		{"Traefik for one class", with("traefik", "--providers.kubernetesingress.ingressClass=edge", ""), Open, want},
+	})
+}

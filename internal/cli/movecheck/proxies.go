@@ -193,6 +193,18 @@ func (p *proxy) servesByDefault(r *route) bool {
 	return mentions(r.controller, p.program.controller) && p.classFor(r) == ""
 }
 
+// servesWithoutClass reports whether the proxy may take an Ingress that has no class, not even by default.
+func (p *proxy) servesWithoutClass(r *route) bool {
+	switch p.program.name {
+	case "ingress-nginx":
+		value, isSet := p.options["watch-ingress-without-class"]
+		return isSet && value != "false"
+	case "Traefik":
+		return p.classFor(r) == "" || p.classFor(r) == "traefik"
+	}
+	return true
+}
+
 // proxiesOf returns the proxies that serve a route. If the input does not say which do, it returns all that might.
 func proxiesOf(all []*proxy, r *route) []*proxy {
 	var possible, certain []*proxy
