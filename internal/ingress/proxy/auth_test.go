@@ -161,7 +161,7 @@ func TestPrivateDestinationsAreRefused(t *testing.T) {
 	}
 }
 
-func TestConnectionHidesNoHeaderFromTheAuthServer(t *testing.T) {
+func TestAuthServerGetsEveryHeaderOfTheBackend(t *testing.T) {
 	b := newBed(t)
 	r := rule("/", b.echo("app"))
 	r.ExternalAuth = &routing.ExternalAuth{URL: "http://" + b.endpoint(func(w http.ResponseWriter, r *http.Request) {
