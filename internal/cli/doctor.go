@@ -29,8 +29,8 @@ func doctorCommand(s *session) *cobra.Command {
 	cmd.Short = "Check whether this machine can run Wherry, or what a move to Wherry would change"
 	cmd.Long += "\n\nWith -f or --from, it checks manifests or another cluster instead, and needs neither root nor a Wherry cluster. " +
 		"It lists what is protected now and would be open, what cannot run, what is built in, what is ignored, what needs a setting, " +
-		"and what was not checked. It reads no Secret. The exit code is 1 if something would be open or cannot run, and otherwise 2 " +
-		"if something was not checked."
+		"what was not checked, and which routes would be public. It reads no Secret. The exit code is 1 if something would be open or " +
+		"cannot run, and otherwise 2 if something was not checked."
 	cmd.Example += "\n\n  # Before a move\n  wherry doctor --from /etc/rancher/k3s/k3s.yaml\n  wherry kustomize apps | wherry doctor -f -"
 	cmd.Flags().StringArrayVarP(&m.paths, "filename", "f", nil,
 		"file or directory with rendered manifests, or - for standard input; may be repeated")

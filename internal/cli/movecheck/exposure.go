@@ -57,6 +57,16 @@ func (s *survey) checkClasses() {
 	}
 }
 
+// listIfPublic names a route that would lead every client to an application. It does not ask why the route might be private now, so
+// it also finds the reasons that no other check knows, such as the ports that a router forwards.
+func (s *survey) listIfPublic(r *route) {
+	if r.isForeign() || len(r.backendNames) == 0 || r.isProtected() {
+		return
+	}
+	s.report.add(Public, r.String(), "would have neither authentication nor an allow list; if one of these is private now, "+
+		"annotate it with %sallowlist-source-range", nginx)
+}
+
 // checkUnserved reports an unprotected Ingress without a class that the present controllers ignore.
 func (s *survey) checkUnserved(r *route) {
 	if r.resource != ingressResource || r.className != "" || r.isProtected() {
@@ -90,7 +100,7 @@ func (s *survey) checkClientAddresses() {
 	}
 	if len(trusted) == 0 {
 		s.report.add(NotChecked, "the tunnel or proxy in front", "authentication servers and applications would see its private address "+
-			"instead of the client's, and may then skip the login; put it into the setting ingress-trusted-proxies")
+			"instead of the client's, and may then skip authentication; put it into the setting ingress-trusted-proxies")
 		return
 	}
 	for _, o := range s.filter(runsTunnel) {

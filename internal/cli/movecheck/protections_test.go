@@ -363,7 +363,7 @@ func TestRoutesThatAProxyLeavesOut(t *testing.T) {
 }
 
 // Authelia's rules and many applications skip the login for private networks. A tunnel's pod is in one.
-func TestTunnelMakesStrangersLocal(t *testing.T) {
+func TestTunnelMakesVisitorsLocal(t *testing.T) {
 	behindProxy := nginxWith("use-forwarded-headers: 'true'", withLogin+", ")
 	trusted := manifest("v1/ConfigMap", "wherry, namespace: kube-system", "ingress-trusted-proxies: 10.244.0.0/16")
 	service := manifest("v1/Service", "proxy", "type: LoadBalancer, selector: {app: proxy}, ports: [{port: 80}]")
