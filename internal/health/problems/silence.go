@@ -22,13 +22,23 @@ const Silence = "wherry.dev/silence"
 func limitQuiet(s *search) {
 	for _, f := range s.Findings {
 		root := f.Root()
-		foreign := root.Namespace != "" && root.Namespace != f.Namespace
 		blamesNode := root.Resource == nodes && f.Parent == root // the time of a pod behind its claim may be that of its start
 		lasting := !f.Quiet && !s.recent(f.Since, 10*patience)   // the time that a pod has for its start
-		if lasting && (foreign || blamesNode) {
+		if lasting && (blamesNode || blamesOtherNamespace(f)) {
 			root.Quiet = false
 		}
 	}
+}
+
+// blamesOtherNamespace reports whether any cause of a finding is in another namespace. That cause need not be the root: a pod
+// of ingressd or of a webhook may in turn blame its node.
+func blamesOtherNamespace(f *Finding) bool {
+	for cause := f.Parent; cause != nil; cause = cause.Parent {
+		if cause.Namespace != "" && cause.Namespace != f.Namespace {
+			return true
+		}
+	}
+	return false
 }
 
 // applySilence marks the problems that are silenced for everyone whom they affect.

@@ -80,7 +80,20 @@ func TestQuietCauseSilencesNoProblemOfOthers(t *testing.T) {
 func TestQuietNodeSilencesNoProblemOfOthers(t *testing.T) {
 	const justNotReady = `spec: {taints: [{key: node.kubernetes.io/not-ready, effect: NoSchedule}]},
 		status: {conditions: [{type: Ready, status: "False", lastTransitionTime: "2030-01-01T12:00:00Z"}]}`
+	const ingressd = `n2: {` + justNotReady + `},
+		daemon: {kind: DaemonSet, metadata: {name: ingressd, namespace: wherry-ingress}},
+		proxy: {kind: Pod, spec: {nodeName: n2}, metadata: {name: proxy, namespace: wherry-ingress,
+			ownerReferences: [{apiVersion: apps/v1, kind: DaemonSet, name: ingressd, uid: DaemonSet/ingressd, controller: true}]}}`
+	const webhook = `n2: {` + justNotReady + `},
+		server: {kind: Pod, metadata: {name: hook, namespace: policy, labels: {app: hook}}, spec: {nodeName: n2}},
+		entry: {kind: Service, metadata: {name: hook, namespace: policy}, spec: {selector: {app: hook}}},
+		hook: {kind: ValidatingWebhookConfiguration, metadata: {name: w},
+			webhooks: [{name: w, clientConfig: {service: {namespace: policy, name: hook}}}]},
+		deployment: {status: {conditions: [{type: ReplicaFailure, status: "True", lastTransitionTime: "2030-01-01T11:00:00Z",
+			message: 'Internal error occurred: failed calling webhook "w": no endpoints'}]}}`
 	for _, tt := range []struct{ name, like, changes, want string }{
+		{"a certificate, while the node runs ingressd", "certificate not issued", ingressd, "node n2"},
+		{"refused pods, while the node runs the webhook", "fine", webhook, "node n2"},
 		{"backups on the node", "backups overdue", `series: {location: "n2:/backups"}, n2: {` + justNotReady + `}`, "node n2"},
 		{"a pod without a node", "pod too large", `pod: {spec: {volumes: null}}, n2: {` + justNotReady + `}`, "node n2"},
 		{"the node's own pods and claims", "fine", `n1: {` + justNotReady + `}`, ""},
