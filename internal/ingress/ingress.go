@@ -29,7 +29,7 @@ const drainGrace = time.Minute
 // Config configures ingressd.
 type Config struct {
 	API *kube.Client
-	// Key seals the files in StateDir and the affinity cookies. All replicas have the same key.
+	// Key seals the files in StateDir, the affinity cookies and the requests to auth-url. All replicas have the same key.
 	Key      []byte
 	StateDir string
 	// HTTP, HTTPS, DNS and Status are the addresses to listen on, as HOST:PORT. The ports of Gateways get the host of HTTP.

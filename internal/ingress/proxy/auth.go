@@ -188,6 +188,9 @@ func (a *authenticator) authResponse() (*http.Response, error) {
 		return nil, errors.New("malformed URL or method") // err would log the client's query
 	}
 	req.Header = a.authHeader()
+	if server, _, err := parseHost(req.Host); err == nil { // the ingress refuses any other host
+		req.Header.Set(sealHeader, sealOf(a.sel.key, server, req.Header))
+	}
 	transport, err := a.proxy.authTransport(authPoolKey{a.sel.route.authService, own})
 	if err != nil {
 		return nil, err

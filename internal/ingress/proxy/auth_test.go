@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -211,5 +212,40 @@ func TestGRPCRefusalAdmitsNobody(t *testing.T) {
 		p.host(1, "", "", c.routes...)
 		p.apply()
 		equal(t, c.name, b.get("http://a.test/", "Content-Type: application/grpc", "X-Token: "+c.token).result(), c.want)
+	}
+}
+
+// Like Authelia's /api/verify, the server falls back on X-Forwarded-Host, and its rules exempt its own host.
+func TestAuthServerBehindTheIngressJudgesTheOriginalURL(t *testing.T) {
+	b := newBed(t)
+	asked := make(chan http.Header, 1)
+	server := b.backend("auth", b.endpoint(func(w http.ResponseWriter, r *http.Request) {
+		asked <- r.Header
+		if strings.Contains(cmp.Or(r.Header.Get("X-Original-Url"), r.Header.Get("X-Forwarded-Host")), "a.test") {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}))
+	app := rule("/", b.echo("app"))
+	p := b.serveRules()
+	app.ExternalAuth = &routing.ExternalAuth{URL: "http://" + b.address(1) + "/verify"}
+	p.host(1, "", "a.test", app)
+	p.host(1, "", "", rule("/verify", server))
+	p.apply()
+
+	equal(t, "stranger", b.do(http.MethodPost, "http://a.test/x?y", nil, "X-Original-Seal: mine").result(), "401")
+	equalHeaders(t, "question", <-asked, map[string]string{
+		"X-Original-Url": "http://a.test/x?y", "X-Original-Method": "POST", "X-Original-Seal": "",
+	})
+
+	description := http.Header{"X-Original-Url": {"http://a.test/"}, "X-Original-Method": {"GET"}}
+	seal := "X-Original-Seal: " + sealOf([]byte("key"), "auth.test", description)
+	for _, c := range []struct{ name, host, url, seal, want string }{
+		{"sealed", "auth.test", "http://a.test/", seal, "http://a.test/"},
+		{"another URL", "auth.test", "http://a.test/admin", seal, ""},
+		{"another server", "other.test", "http://a.test/", seal, ""},
+		{"no seal", "auth.test", "http://a.test/", "X-Sent-From: " + sentFrom, ""},
+	} {
+		b.get("http://"+c.host+"/verify", "X-Original-Url: "+c.url, "X-Original-Method: GET", c.seal)
+		equal(t, c.name, (<-asked).Get("X-Original-Url"), c.want)
 	}
 }

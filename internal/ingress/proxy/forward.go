@@ -118,6 +118,7 @@ func (f *forwarder) prepare(out *http.Request, target *url.URL) {
 		delete(h, "Authorization")
 	}
 	f.sel.setForwarding(h, f.req.fromProxy)
+	f.sel.passSealed(h)
 	f.sel.filterRequest(out)
 	if f.sel.route.ExternalAuth != nil {
 		f.auth.setIdentity(h)

@@ -31,7 +31,7 @@ type Config struct {
 	AccessLog io.Writer
 	// Registry gets the metrics, unless it is nil.
 	Registry prometheus.Registerer
-	// Key makes the values of affinity cookies. All replicas must have the same key.
+	// Key makes the values of affinity cookies, and the seals of requests to auth-url. All replicas must have the same key.
 	Key []byte
 	// Listen opens a pod port of a Gateway. Listen and Certificates are needed only if a routing.Config has Ports.
 	Listen       func(podPort uint16) (net.Listener, error)
