@@ -249,3 +249,16 @@ func TestAuthServerBehindTheIngressJudgesTheOriginalURL(t *testing.T) {
 		equal(t, c.name, (<-asked).Get("X-Original-Url"), c.want)
 	}
 }
+
+func TestAuthServerCannotAskForAnUpgrade(t *testing.T) {
+	b := newBed(t)
+	server := b.endpoint(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Connection", "Upgrade")
+		w.Header().Set("Upgrade", "websocket")
+	})
+	auth := &routing.ExternalAuth{URL: "http://" + server, ResponseHeaders: []string{"connection", "upgrade"}}
+	b.apply(&routing.Route{ExternalAuth: auth, Target: b.echo("app")})
+	a := b.get("http://a.test/")
+	equal(t, "result", a.result(), "app")
+	equalHeaders(t, "backend", a.seen.Header, map[string]string{"Connection": "", "Upgrade": ""})
+}

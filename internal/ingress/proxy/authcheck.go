@@ -111,7 +111,7 @@ func (a *authenticator) setIdentity(h http.Header) {
 	}
 	maps.DeleteFunc(h, func(sent string, _ []string) bool { return reserved[cgiName(sent)] })
 	for _, name := range names {
-		if values := a.identity.Values(name); len(values) > 0 {
+		if values := a.identity.Values(name); len(values) > 0 && !routing.IsFraming(name) {
 			h[http.CanonicalHeaderKey(name)] = values
 		}
 	}
