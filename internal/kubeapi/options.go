@@ -14,12 +14,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/fields"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/labelselector"
 	"github.com/wherry-project/wherry/internal/kubeapi/render"
 )
 
@@ -72,7 +72,7 @@ func listOptions(q url.Values) (metav1.ListOptions, api.Selection, error) {
 	}
 	var err error
 	if o.LabelSelector != "" {
-		if sel.Labels, err = labels.Parse(o.LabelSelector); err != nil {
+		if sel.Labels, err = labelselector.Parse(o.LabelSelector); err != nil {
 			return o, sel, apierr.BadRequest("%w", err)
 		}
 	}

@@ -5,12 +5,12 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/labelselector"
 )
 
 // The values of the enums, as Kubernetes spells them.
@@ -56,7 +56,7 @@ func target(t *wherryv1.Target) api.Target {
 
 func selectionOf(sel *wherryv1.Selection) (out api.Selection, err error) {
 	if sel.GetLabels() != "" {
-		if out.Labels, err = labels.Parse(sel.GetLabels()); err != nil {
+		if out.Labels, err = labelselector.Parse(sel.GetLabels()); err != nil {
 			return out, apierr.BadField("selection.labels", "%w", err)
 		}
 	}

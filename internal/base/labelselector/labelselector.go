@@ -1,5 +1,4 @@
-// Package labelselector evaluates label selectors that the API has validated. metav1.LabelSelectorAsSelector validates every
-// key and value again, which is too slow for loops over pods.
+// Package labelselector parses and evaluates label selectors at a bounded cost.
 package labelselector
 
 import (
@@ -9,6 +8,7 @@ import (
 )
 
 // Matches reports whether a selector selects the labels. An empty selector selects everything, and nil selects nothing.
+// The API must have validated the selector. Convert validates every key and value again, which is too slow for loops over pods.
 func Matches(s *metav1.LabelSelector, labels map[string]string) bool {
 	if s == nil {
 		return false

@@ -13,6 +13,7 @@ import (
 	externalmetrics "k8s.io/metrics/pkg/apis/external_metrics/v1beta1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/labelselector"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -171,7 +172,7 @@ func selectMetric(query url.Values, name string, by *metav1.LabelSelector) error
 	if by == nil {
 		return nil
 	}
-	sel, err := metav1.LabelSelectorAsSelector(by)
+	sel, err := labelselector.Convert(by)
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	metricsv1beta1 "k8s.io/metrics/pkg/apis/metrics/v1beta1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/labelselector"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -59,7 +60,7 @@ func targetOf(ctx context.Context, s *store.Snapshot, h *autoscalingv2.Horizonta
 		t.pods = status.Replicas
 		if status.Selector == "" {
 			t.selectorErr = errNoSelector
-		} else if t.selector, err = labels.Parse(status.Selector); err != nil {
+		} else if t.selector, err = labelselector.Parse(status.Selector); err != nil {
 			t.selectorErr = fmt.Errorf("couldn't convert selector into a corresponding internal selector object: %w", err)
 		}
 		return t, nil

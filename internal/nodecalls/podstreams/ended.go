@@ -13,13 +13,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/timestamppb"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
+	"github.com/wherry-project/wherry/internal/base/labelselector"
 	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -42,7 +42,7 @@ func (p *Pods) ListEndedPods(r *wherryv1.ListEndedPodsRequest, out grpc.ServerSt
 	if _, err := p.authorized(ctx, "get", r.GetNamespace(), r.GetPod(), "log"); err != nil {
 		return err
 	}
-	if _, err := labels.Parse(r.GetLabelSelector()); err != nil {
+	if _, err := labelselector.Parse(r.GetLabelSelector()); err != nil {
 		return apierr.BadField("label_selector", "%w", err)
 	}
 	snap, uid, err := p.Streams.namespaceUID(ctx, r.GetNamespace())

@@ -13,6 +13,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/labelselector"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/protections"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
 	"github.com/wherry-project/wherry/internal/routing"
@@ -454,7 +455,7 @@ type namespaces struct {
 
 func newNamespaces(own string, from gatewayv1.FromNamespaces, selector *metav1.LabelSelector) *namespaces {
 	n := &namespaces{own: own, from: from, known: map[string]bool{}}
-	if s, err := metav1.LabelSelectorAsSelector(selector); err == nil {
+	if s, err := labelselector.Convert(selector); err == nil {
 		n.selector = s
 	}
 	return n

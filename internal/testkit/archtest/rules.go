@@ -100,12 +100,12 @@ func Wherry() Rules {
 			"testkit": {Tools, "apiserver cluster reconcile store testbed backup nodeapi volumestate api base"},
 		},
 		Layers: []string{
-			`base/lazyregexp`,
+			`base/labelselector base/lazyregexp`,
 			`base/atomicfile base/beneath base/bytestream base/cache base/certparse base/connlimit base/crontab base/keyed
 			base/filecopy base/filter base/guard base/imagetag base/messages base/mounts base/prototime base/quantities base/safeyaml
 			base/derivedmac base/drbdversion base/filetree base/seconds base/wallclock base/wake base/writable routing
 			routecompiler/gateways/protections api/jobs api/projects routecompiler/memo volumestate/replicas routecompiler/patterns
-			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names base/labelselector base/tlsclient`,
+			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names base/tlsclient`,
 			`base/fstab base/safejson cli/startup cli/compose/project`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/dialerr base/faults base/level base/outbound base/seal base/telemetry

@@ -16,6 +16,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/labelselector"
 )
 
 // DaemonSet returns the definition of the DaemonSet kind.
@@ -82,7 +83,7 @@ func validateDaemonSet(d *appsv1.DaemonSet) field.ErrorList {
 	path := field.NewPath("spec")
 	errs := metavalidation.ValidateLabelSelector(s.Selector, metavalidation.LabelSelectorValidationOptions{}, path.Child("selector"))
 	errs = append(errs, podspec.ValidateSwitch(d, podspec.RolloutOnConfig)...)
-	selector, err := metav1.LabelSelectorAsSelector(s.Selector)
+	selector, err := labelselector.Convert(s.Selector)
 	at := path.Child("template")
 	if err == nil && !selector.Matches(labels.Set(s.Template.Labels)) {
 		errs = append(errs, field.Invalid(at.Child("metadata", "labels"), s.Template.Labels, "`selector` does not match template `labels`"))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/labelselector"
 )
 
 // scaleOnly returns the /scale subresource of kinds with replicas.
@@ -24,7 +25,7 @@ func scaleOnly() []api.Subresource {
 
 func scaleOf(want *int32, seen int32, selector *metav1.LabelSelector) (autoscalingv1.ScaleSpec, autoscalingv1.ScaleStatus) {
 	text := ""
-	if s, err := metav1.LabelSelectorAsSelector(selector); err == nil {
+	if s, err := labelselector.Convert(selector); err == nil {
 		text = s.String()
 	}
 	return autoscalingv1.ScaleSpec{Replicas: ptr.Deref(want, 0)}, autoscalingv1.ScaleStatus{Replicas: seen, Selector: text}
@@ -39,7 +40,7 @@ func validateSelector(s *metav1.LabelSelector, what string, path *field.Path) (l
 	if len(s.MatchLabels)+len(s.MatchExpressions) == 0 {
 		errs = append(errs, field.Invalid(path, s, "empty selector is invalid for "+what))
 	}
-	selector, err := metav1.LabelSelectorAsSelector(s)
+	selector, err := labelselector.Convert(s)
 	if err != nil {
 		return nil, append(errs, field.Invalid(path, s, "invalid label selector"))
 	}

@@ -6,7 +6,6 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/labels"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/labelselector"
 )
 
 // The limits of an indexed job.
@@ -39,7 +39,7 @@ func validateJob(j *batchv1.Job) field.ErrorList {
 		errs = append(errs,
 			metavalidation.ValidateLabelSelector(s.Selector, metavalidation.LabelSelectorValidationOptions{}, path.Child("selector"))...)
 	}
-	if selector, err := metav1.LabelSelectorAsSelector(s.Selector); err == nil && !selector.Matches(labels.Set(s.Template.Labels)) {
+	if selector, err := labelselector.Convert(s.Selector); err == nil && !selector.Matches(labels.Set(s.Template.Labels)) {
 		errs = append(errs,
 			field.Invalid(path.Child("template", "metadata", "labels"), s.Template.Labels, "`selector` does not match template `labels`"))
 	}
@@ -76,7 +76,7 @@ func validateGenerated(j *batchv1.Job) field.ErrorList {
 			errs = append(errs, field.Invalid(path.Key(name), s.Template.Labels, fmt.Sprintf("must be '%s'", want)))
 		}
 	}
-	if selector, err := metav1.LabelSelectorAsSelector(s.Selector); err == nil && !selector.Matches(labels.Set(own)) {
+	if selector, err := labelselector.Convert(s.Selector); err == nil && !selector.Matches(labels.Set(own)) {
 		errs = append(errs, field.Invalid(field.NewPath("spec", "selector"), s.Selector, "`selector` not auto-generated"))
 	}
 	return errs

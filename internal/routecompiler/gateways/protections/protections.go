@@ -10,6 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/wherry-project/wherry/internal/base/labelselector"
 )
 
 // Kind is a kind of policy.
@@ -121,7 +123,7 @@ func (k Kind) Parse(namespace, name string, content map[string]any) *Policy {
 	}
 	for _, s := range fields.TargetSelectors {
 		t := target{kind: s.Kind, section: s.SectionName, anyNamespace: s.Namespaces.From != "" && s.Namespaces.From != "Same"}
-		if selector, err := metav1.LabelSelectorAsSelector(&s.LabelSelector); err == nil {
+		if selector, err := labelselector.Convert(&s.LabelSelector); err == nil {
 			t.selector = selector
 		}
 		p.targets = append(p.targets, t)

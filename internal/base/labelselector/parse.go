@@ -1,0 +1,56 @@
+package labelselector
+
+import (
+	"fmt"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/validation"
+)
+
+// maxUnchecked is the longest list of values that Kubernetes' functions get unchecked. They repeat the key for each invalid value,
+// and need quadratic time to join these errors: 16 KiB of text would allocate gigabytes.
+const maxUnchecked = 16
+
+// Parse is labels.Parse for text that a client has chosen.
+func Parse(text string) (labels.Selector, error) {
+	_, lists, _ := strings.Cut(text, "(")
+	for part := range strings.SplitSeq(lists, "(") {
+		list, _, _ := strings.Cut(part, ")")
+		values := strings.Split(list, ",")
+		for i, v := range values {
+			values[i] = strings.TrimSpace(v)
+		}
+		if err := checkLongList(values); err != nil {
+			return nil, fmt.Errorf("unable to parse requirement: %w", err)
+		}
+	}
+	return labels.Parse(text)
+}
+
+// Convert is metav1.LabelSelectorAsSelector for a selector that may be invalid.
+func Convert(s *metav1.LabelSelector) (labels.Selector, error) {
+	if s == nil {
+		return labels.Nothing(), nil
+	}
+	for _, r := range s.MatchExpressions {
+		if err := checkLongList(r.Values); err != nil {
+			return nil, err
+		}
+	}
+	return metav1.LabelSelectorAsSelector(s)
+}
+
+// checkLongList returns an error for the first invalid value of a list that is longer than maxUnchecked.
+func checkLongList(values []string) error {
+	if len(values) <= maxUnchecked {
+		return nil
+	}
+	for _, v := range values {
+		if problems := validation.IsValidLabelValue(v); len(problems) > 0 {
+			return fmt.Errorf("invalid label value %.100q: %s", v, strings.Join(problems, "; "))
+		}
+	}
+	return nil
+}
