@@ -11,10 +11,18 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
+// maxControllers is the number of controllers among an object's owners up to which validation names each. Kubernetes repeats the
+// name of the first controller in the error about every other.
+const maxControllers = 16
+
 // ValidateMeta checks the metadata of an object on create and update: the name according to the
 // kind's rule, labels, the size of annotations, owners, finalizers and managed fields. The name
 // must already have been generated from generateName.
 func ValidateMeta(k *Kind, obj Object) field.ErrorList {
+	if countControllers(obj) > maxControllers {
+		at := field.NewPath("metadata", "ownerReferences")
+		return field.ErrorList{field.Invalid(at, field.OmitValueType{}, "Only one reference can have Controller set to true")}
+	}
 	rule := k.ValidName
 	if rule == nil {
 		rule = validation.NameIsDNSSubdomain
@@ -24,6 +32,15 @@ func ValidateMeta(k *Kind, obj Object) field.ErrorList {
 		errs = append(errs, ValidateFinalizers(obj)...)
 	}
 	return errs
+}
+
+func countControllers(obj Object) (count int) {
+	for _, owner := range obj.GetOwnerReferences() {
+		if owner.Controller != nil && *owner.Controller {
+			count++
+		}
+	}
+	return count
 }
 
 // ValidateFinalizers requires a domain in the name of each finalizer that is not Kubernetes' own.

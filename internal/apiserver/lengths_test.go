@@ -102,8 +102,8 @@ func TestStoredLongListsMayStayButNotGrow(t *testing.T) {
 func TestLongValuesDoNotMultiplyErrors(t *testing.T) {
 	uid := strings.Repeat("u", 300)
 	var owners []string
-	for i := range 200 {
-		owners = append(owners, fmt.Sprintf("{apiVersion: v1, kind: Pod, name: p%d, uid: %s, controller: true}", i, uid))
+	for i := range 400 {
+		owners = append(owners, fmt.Sprintf("{apiVersion: v1, kind: Pod, name: p%d, uid: %s, controller: %t}", i, uid, i < 16))
 	}
 	_, err := local(t).create("configmaps", "demo", "metadata: {name: a, ownerReferences: ["+strings.Join(owners, ", ")+"]}")
 	message := fmt.Sprint(err)

@@ -53,3 +53,17 @@ func (c *cluster) refusesCheaply(t *testing.T, path, body string) {
 		t.Errorf("%s: %d bytes get %d %.100s and allocate %d MiB, want 422 and at most 500 MiB", path, len(body), a.StatusCode, a.text, mib)
 	}
 }
+
+// Validation writes the text of every error, also of those that the response omits.
+func TestErrorsDoNotRepeatALongName(t *testing.T) {
+	c := start(t, options{})
+	const pods = "/api/v1/namespaces/demo/pods"
+	const pod = `{"metadata":{"name":%q},"spec":{"serviceAccountName":"default","containers":[{"name":"a","image":"a"}],"volumes":[%s]}}`
+	const bundle = `{"name":"a","projected":{"sources":[{"clusterTrustBundle":{"path":"a","signerName":%q}}]}}`
+	c.do(t, "POST", "/api/v1/namespaces/demo/serviceaccounts", `{"metadata":{"name":"default"}}`)
+	long := strings.Repeat("x", 200<<10)
+	owners := fmt.Sprintf(`{"name":%q,"controller":true},%s`, long, numbered(2000, `{"uid":"%d","controller":true}`))
+	c.refusesCheaply(t, maps, `{"metadata":{"name":"a","ownerReferences":[`+owners+`]}}`)
+	c.refusesCheaply(t, pods, fmt.Sprintf(pod, long, numbered(490, `{"name":"v%d","ephemeral":{}}`)))
+	c.refusesCheaply(t, pods, fmt.Sprintf(pod, "a", fmt.Sprintf(bundle, strings.Repeat(".", 1<<20)+"/a")))
+}

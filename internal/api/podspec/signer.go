@@ -27,6 +27,9 @@ func ValidateSignerName(name string, at *field.Path) field.ErrorList {
 	if !ok || strings.Contains(rest, "/") {
 		return field.ErrorList{field.Invalid(at, name, "must be a fully qualified domain and path of the form 'example.com/signer-name'")}
 	}
+	if len(name) > maxSignerName { // each of its labels could add an error
+		return field.ErrorList{field.TooLong(at, "", maxSignerName)}
+	}
 	var errs field.ErrorList
 	eachLabel := func(part string, check func(string) []string) {
 		for l := range strings.SplitSeq(part, ".") {
@@ -43,9 +46,6 @@ func ValidateSignerName(name string, at *field.Path) field.ErrorList {
 		errs = append(errs, field.Invalid(at, domain, "should be a domain with at least two segments separated by dots"))
 	}
 	eachLabel(rest, validation.IsDNS1123Subdomain)
-	if len(name) > maxSignerName {
-		errs = append(errs, field.TooLong(at, "", maxSignerName))
-	}
 	return errs
 }
 

@@ -146,6 +146,7 @@ func checkSelectsOnce(errs *errorList, s *metav1.LabelSelector, keys []string, l
 
 // ephemeralNames checks the names of the claims that a pod's ephemeral volumes get.
 func (v *checker) ephemeralNames(pod string, path *field.Path) {
+	pod = pod[:min(len(pod), utilvalidation.DNS1123SubdomainMaxLength)] // still too long for a claim; each error quotes it
 	generated := map[string]bool{}
 	for i, vol := range v.spec.Volumes {
 		if name := pod + "-" + vol.Name; vol.Ephemeral != nil && pod != "" && vol.Name != "" {

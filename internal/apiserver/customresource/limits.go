@@ -41,8 +41,25 @@ func roomAfterPaths(room int, value any, length int) int {
 		for name, v := range value {
 			room = roomAfterPaths(room, v, length+len(".")+len(name))
 		}
+		room -= quotedOwners(value)
 	}
 	return room
+}
+
+// quotedOwners estimates the bytes of the errors about the owners in an embedded object's metadata. Validation quotes them once for
+// each controller but the first.
+func quotedOwners(metadata map[string]any) int {
+	owners, _ := metadata["ownerReferences"].([]any)
+	controllers := 0
+	for _, owner := range owners {
+		if fields, _ := owner.(map[string]any); fields["controller"] == true {
+			controllers++
+		}
+	}
+	if controllers <= 1 {
+		return 0
+	}
+	return (controllers - 1) * sizeOf(owners)
 }
 
 // defaultsFit reports whether defaults add at most maxDefaults bytes to an object.

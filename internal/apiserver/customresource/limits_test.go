@@ -31,3 +31,14 @@ func TestKeysDoNotMultiplyUnknownFields(t *testing.T) {
 		}
 	}
 }
+
+func TestControllersDoNotMultiplyAnEmbeddedObject(t *testing.T) {
+	k := serve(t, "gateway-api.json")
+	owners := fmt.Sprintf(`{"name":%q}`, strings.Repeat("x", 70<<10))
+	for controllers, want := range map[int]error{2: nil, 1000: apierr.ErrBadRequest} {
+		body := `{"spec":{"metadata":{"ownerReferences":[` + owners + strings.Repeat(`,{"controller":true}`, controllers) + `]}}}`
+		if _, err := api.DecodeJSON([]byte(body), k.GVK(), k.New(), api.ValidateIgnore); !errors.Is(err, want) {
+			t.Errorf("%d controllers: %.200v, want %v", controllers, err, want)
+		}
+	}
+}

@@ -21,7 +21,7 @@ func (v *version) Prune(content map[string]any) (removed []string, err error) {
 		return nil, err
 	}
 	if roomAfterPaths(maxPathBytes, content, 0) < 0 {
-		return nil, errors.New("the keys of maps are too long for the number of fields below them")
+		return nil, errors.New("the keys of maps are too long for the number of fields below them, or an object has too many controllers")
 	}
 	return s.prune(content, false)
 }

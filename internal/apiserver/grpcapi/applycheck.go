@@ -6,10 +6,8 @@ import (
 
 	rbacv1 "k8s.io/api/rbac/v1"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
-	"k8s.io/apimachinery/pkg/api/validation"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
@@ -189,13 +187,9 @@ func validateCustom(k *api.Kind, obj api.Object, t api.Target) error {
 		k.OnCreate(obj)
 	}
 	k.Default(obj)
-	errs := slices.Concat(metadataErrors(k, obj), k.ValidateCreate(obj))
+	errs := slices.Concat(api.ValidateMeta(k, obj), k.ValidateCreate(obj))
 	if len(errs) > 0 {
 		return apierr.Invalid(k.GVK().GroupKind().String(), obj.GetName(), errs)
 	}
 	return nil
-}
-
-func metadataErrors(k *api.Kind, obj api.Object) field.ErrorList {
-	return validation.ValidateObjectMetaAccessor(obj, k.Namespaced, validation.NameIsDNSSubdomain, field.NewPath("metadata"))
 }
