@@ -2,6 +2,7 @@ package expression
 
 import (
 	"math"
+	"regexp/syntax"
 	"slices"
 	"strings"
 	"sync"
@@ -9,9 +10,12 @@ import (
 	celgo "github.com/google/cel-go/cel"
 	"github.com/google/cel-go/common/ast"
 	"github.com/google/cel-go/common/operators"
+	"github.com/google/cel-go/common/types"
 	"github.com/google/cel-go/parser"
 	resourcev1 "k8s.io/api/resource/v1"
 	dracel "k8s.io/dynamic-resource-allocation/cel"
+
+	"github.com/wherry-project/wherry/internal/base/regexpcost"
 )
 
 // MaxCompileCost limits the CompileCost of the selectors of one object. It allows thousands of usual selectors, and takes some seconds.
@@ -22,6 +26,8 @@ const (
 	minCompileCost = 4000
 	// maxExpanded limits the length of an expression, times the copies that its macros may make.
 	maxExpanded = 1 << 19
+	// instructionCost is the cost of an instruction of a regular expression. It is high because the cache of selectors holds them.
+	instructionCost = 1024
 )
 
 // deviceSyntax has the macros of device selectors.
@@ -55,13 +61,43 @@ func textCost(text string) float64 {
 	if issues.Err() != nil {
 		return length * length / 2 // the compiler reports the error
 	}
-	return checkCost(parsed.NativeRep(), parsed.NativeRep().Expr(), length)
+	tree := parsed.NativeRep()
+	return checkCost(tree, tree.Expr(), length) + patternsCost(tree)
+}
+
+// patternsCost estimates the work for constant regular expressions, which are compiled together with their selector.
+func patternsCost(tree *ast.AST) (cost float64) {
+	takesPattern := func(e ast.NavigableExpr) bool { return isCallOf(e, "matches", "find", "findAll") }
+	for _, call := range ast.MatchDescendants(ast.NavigateAST(tree), takesPattern) {
+		for _, argument := range call.AsCall().Args() {
+			// The conversion of a literal, as in string(b"a"), is a constant too.
+			for _, literal := range ast.MatchDescendants(ast.NavigateExpr(tree, argument), ast.KindMatcher(ast.LiteralKind)) {
+				pattern, isText := literal.AsLiteral().ConvertToType(types.StringType).(types.String)
+				if isText && cost <= MaxCompileCost { // even the estimate takes time
+					cost += patternCost(string(pattern))
+				}
+			}
+		}
+	}
+	return cost
+}
+
+func patternCost(pattern string) float64 {
+	cost := float64(regexpcost.Parsing(pattern)) * instructionCost
+	if cost > MaxCompileCost {
+		return cost
+	}
+	parsed, err := syntax.Parse(pattern, syntax.Perl)
+	if err != nil {
+		return cost // the compiler reports the error
+	}
+	return cost + float64(regexpcost.Program(parsed))*instructionCost
 }
 
 // checkCost estimates the work of the type checker for a part of a text with some length. A type can outgrow its expression only
 // through variables: each use of a variable can add a copy of the variable's type, and each variable can add the expression's depth.
 func checkCost(tree *ast.AST, e ast.Expr, length float64) (cost float64) {
-	if isLogical(e) { // its operands share neither variables nor types
+	if isCallOf(e, operators.LogicalAnd, operators.LogicalOr, operators.LogicalNot) { // its operands share neither variables nor types
 		for _, operand := range e.AsCall().Args() {
 			cost += checkCost(tree, operand, length)
 		}
@@ -71,13 +107,19 @@ func checkCost(tree *ast.AST, e ast.Expr, length float64) (cost float64) {
 	typeSize := float64(len(nodes))
 	depth := 0
 	variables := 0
-	for _, n := range nodes {
+	open := openVariables{}
+	for _, n := range slices.Backward(nodes) { // outer macros first
 		depth = max(depth, n.Depth())
 		if n.Kind() != ast.ComprehensionKind {
 			continue
 		}
-		for _, uses := range variableUses(n.AsComprehension()) {
-			typeSize *= float64(uses)
+		open.declare(n.AsComprehension())
+		for name, uses := range variableUses(n.AsComprehension()) {
+			if open[name] {
+				typeSize = math.Ldexp(typeSize, uses)
+			} else {
+				typeSize *= float64(uses)
+			}
 			variables++
 		}
 	}
@@ -85,9 +127,8 @@ func checkCost(tree *ast.AST, e ast.Expr, length float64) (cost float64) {
 	return typeSize * (length + typeDepth*typeDepth)
 }
 
-func isLogical(e ast.Expr) bool {
-	logical := []string{operators.LogicalAnd, operators.LogicalOr, operators.LogicalNot}
-	return e.Kind() == ast.CallKind && slices.Contains(logical, e.AsCall().FunctionName())
+func isCallOf(e ast.Expr, functions ...string) bool {
+	return e.Kind() == ast.CallKind && slices.Contains(functions, e.AsCall().FunctionName())
 }
 
 // variableUses counts the uses of the variables that a macro declares. It leaves out the accumulator that only the macro can name.
@@ -98,7 +139,7 @@ func variableUses(c ast.ComprehensionExpr) map[string]int {
 		if e.Kind() != ast.IdentKind {
 			return
 		}
-		if name := strings.TrimPrefix(e.AsIdent(), "."); name != parser.HiddenAccumulatorName && slices.Contains(declared, name) {
+		if name := identifier(e); name != parser.HiddenAccumulatorName && slices.Contains(declared, name) {
 			uses[name]++
 		}
 	})

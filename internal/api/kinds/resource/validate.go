@@ -73,7 +73,8 @@ func checkCompileCost(all []resourcev1.DeviceSelector, at *field.Path) field.Err
 	if expression.CompileCost(all) <= expression.MaxCompileCost {
 		return nil
 	}
-	return field.ErrorList{field.Forbidden(at, "the selectors are too complex to compile: use shorter expressions with fewer macros")}
+	const advice = "use shorter expressions, with fewer macros and simpler regular expressions"
+	return field.ErrorList{field.Forbidden(at, "the selectors are too complex to compile: "+advice)}
 }
 
 // compileSelectors checks the expressions of selectors that validateSelectors and checkCompileCost have accepted.

@@ -20,6 +20,18 @@ func TestCostlySelectorsAreNotCompiled(t *testing.T) {
 		optional = `device.attributes["a"].?b.optMap(x, x == 1).orValue(false)`
 	)
 	nested := func(n int) string { return strings.Repeat("[", n) + strings.Repeat("]", n) + ".size() > 0" }
+	// Each lookup makes the type of one key that of its value.
+	lookups := "cel.bind(v, " + strings.Repeat("{[][0]: ", 10) + "1" + strings.Repeat("}", 10) + ", v"
+	for i := range 10 {
+		lookups += "[v" + strings.Repeat(".a", i+1) + "]"
+	}
+	lookups += " == 1)"
+	// Each comparison replaces the type of a by one that has the former type twice.
+	comparisons := func(a string) string {
+		return "cel.bind(a, " + a + ", cel.bind(v, {a: a}, [a == int" + strings.Repeat(", a == type(v)", 6) + "][0]))"
+	}
+	models := `cel.bind(m, device.attributes["a"].?b.orValue(""), ` + strings.Repeat(`m == "a" || `, 50) + "false)"
+	repeated := `"(` + strings.Repeat("a", 100) + `){1000}"`
 	tests := []struct {
 		name, expression string
 		count            int
@@ -29,6 +41,16 @@ func TestCostlySelectorsAreNotCompiled(t *testing.T) {
 		{"several variables", bound, 4, false},
 		{"several loops", strings.Repeat(loop, 20) + optional, 4, false},
 		{"a long list", `device.driver in [` + strings.Repeat(`"gpu.example.com", `, 500) + `""]`, 4, false},
+		{"a variable with many uses", models, 4, false},
+		{"usual patterns", `device.attributes["a"].pci.matches("(?i)^[0-9a-f]{4}:[0-9a-f]{2}:[0-9a-f]{2}[.][0-7]$")`, 32, false},
+		{"lookups that double a type", lookups, 1, true},
+		{"comparisons that double a type", comparisons("[][0]"), 1, true},
+		{"the same with a dynamic value", comparisons("dyn(1).value()"), 1, true},
+		{"the same with null", comparisons(`null["a"]`), 1, true},
+		{"the same with a qualified function", comparisons(".optional.none()"), 1, true},
+		{"a pattern with a long program", `"".matches(` + repeated + `)`, 1, true},
+		{"a converted pattern", `"".find(string(b` + repeated + `)) == ""`, 1, true},
+		{"a pattern that is slow to parse", `"".matches(r"(?i)` + strings.Repeat(`[B-\x{1E942}]`, 20) + `")`, 1, true},
 		{"a type that doubles", "[1]" + strings.Repeat(".map(x, {x: x})", 12) + ".size() > 0", 1, true},
 		{"a type that deepens", "[1]" + strings.Repeat(".map(x, [[[[[[[[[[[[[[[[[[[[x]]]]]]]]]]]]]]]]]]]])", 20) + ".size() > 0", 1, true},
 		{"a macro that doubles", "optional.of(true)" + strings.Repeat(".optMap(x, x)", 12) + ".value()", 1, true},
