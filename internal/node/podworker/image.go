@@ -83,8 +83,8 @@ func (l *puller) findImage(ctx context.Context, p *podRecord, c *container) {
 		l.useImage(p, c, img, fmt.Sprintf("Container image %q already present on machine", ref))
 		return
 	}
-	if c.pullErr != nil {
-		if img, event, ok := l.importedFallback(ref, c.pullErr); ok {
+	if c.pullCause != "" {
+		if img, event, ok := l.importedFallback(ref, c.pullCause); ok {
 			l.useImage(p, c, img, event)
 			return
 		}
@@ -193,7 +193,6 @@ func (l *puller) recordPull(
 	if ref != p.spec(c.name).Image {
 		return // the spec's image has changed meanwhile
 	}
-	c.pullErr = err
 	if err == nil {
 		took = took.Round(time.Millisecond)
 		l.useImage(p, c, img,
@@ -201,7 +200,8 @@ func (l *puller) recordPull(
 				ref, took, took, img.Size))
 		return
 	}
-	if img, event, ok := l.fallback(p, c); ok {
+	c.pullCause = shortCopy(because(err))
+	if img, event, ok := l.fallback(p, c, err); ok {
 		l.useImage(p, c, img, event)
 		return
 	}
@@ -222,7 +222,7 @@ func (l *puller) recordPull(
 func (l *puller) useImage(p *podRecord, c *container, img images.Image, event string) {
 	c.image = &img
 	c.pullFail = nil
-	c.pullErr = nil
+	c.pullCause = ""
 	p.event(corev1.EventTypeNormal, "Pulled", event)
 	if spec := p.spec(c.name); spec.ImagePullPolicy == corev1.PullAlways || !l.images.Permits(img) {
 		if err := l.images.Remember(template(l.cluster, p.pod, spec), img); err != nil {
@@ -260,20 +260,19 @@ func because(err error) string {
 
 // importedFallback returns an imported image of the same name, with the message of the Event about its use.
 // It serves after any failed pull: Docker Hub answers an unknown name like a missing login.
-func (l *puller) importedFallback(ref string, pullErr error) (_ images.Image, event string, ok bool) {
+func (l *puller) importedFallback(ref, cause string) (_ images.Image, event string, ok bool) {
 	img, ok := l.images.Imported(ref)
-	return img, fmt.Sprintf("Container image %q, imported on this machine, is used %s",
-		ref, because(pullErr)), ok
+	return img, fmt.Sprintf("Container image %q, imported on this machine, is used %s", ref, cause), ok
 }
 
 // fallback returns the image to use after a failed pull, with the message of the Event about its use: an
 // imported image, or else the image that ran before, unless the registry has denied the pull.
-func (l *puller) fallback(p *podRecord, c *container) (_ images.Image, event string, ok bool) {
+func (l *puller) fallback(p *podRecord, c *container, pullErr error) (_ images.Image, event string, ok bool) {
 	ref, _ := l.reference(p.pod, p.spec(c.name).Image)
-	if img, event, ok := l.importedFallback(ref, c.pullErr); ok {
+	if img, event, ok := l.importedFallback(ref, c.pullCause); ok {
 		return img, event, true
 	}
-	if denied(ref, c.pullErr) || ref == routing.Image {
+	if denied(ref, pullErr) || ref == routing.Image {
 		return images.Image{}, "", false
 	}
 	img, ok := l.formerImage(p, c)
@@ -281,7 +280,7 @@ func (l *puller) fallback(p *podRecord, c *container) (_ images.Image, event str
 		return images.Image{}, "", false
 	}
 	event = fmt.Sprintf("Container image %q, as it ran on this machine before (%s), is used %s",
-		ref, img.PinnedName(), because(c.pullErr))
+		ref, img.PinnedName(), c.pullCause)
 	return img, event, true
 }
 

@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -76,5 +77,28 @@ func TestForcedDeletionEndsAnyPodSoon(t *testing.T) {
 				t.Errorf("%s: the pod still runs after 10 s", tt.name)
 			}
 		})
+	}
+}
+
+// An error can quote megabytes of an image or of a registry's answer, and a pod can have thousands of containers.
+func TestContainersDoNotMultiplyAnError(t *testing.T) {
+	long := errors.New(strings.Repeat("x", 1<<20))
+	inBubble(t, func(b *bed) {
+		b.imgs.change(func() { b.imgs.fail = long })
+		p := podOf(corev1.RestartPolicyAlways, con("a"))
+		p.Spec.Containers[0].ImagePullPolicy = corev1.PullAlways
+		p.Spec.Containers[0].Image = "registry.test/absent"
+		b.run(p)
+		time.Sleep(5 * time.Second)
+		if n := len(b.status(p).ContainerStatuses[0].State.Waiting.Message); n < 1<<10 || n > 8<<10 {
+			t.Errorf("after a failed pull, the container has a message of %d bytes, want 1 to 8 KiB", n)
+		}
+	})
+
+	p := &podRecord{pod: podOf(corev1.RestartPolicyAlways, con("a")), state: state{orphan: true}}
+	c := &container{name: "a"}
+	p.cannot(c, "CreateContainerConfigError", long)
+	if n := len(c.config.message); n > 8<<10 {
+		t.Errorf("after a failed start, the container has a message of %d bytes, want at most 8 KiB", n)
 	}
 }

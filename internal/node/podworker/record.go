@@ -2,6 +2,7 @@ package podworker
 
 import (
 	"errors"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -89,11 +90,18 @@ func worse(p *problem, reason, message string, first, last time.Duration) *probl
 	now := time.Now()
 	return &problem{
 		reason:  reason,
-		message: message,
+		message: shortCopy(message),
 		times:   n + 1,
 		at:      now,
 		retryAt: now.Add(backoff.Delay(first, last, n)),
 	}
+}
+
+// shortCopy returns the part of an error's text that a container may hold. An error can quote megabytes of an image or of a
+// registry's answer, and a pod can have thousands of containers.
+func shortCopy(text string) string {
+	const limit = 4 << 10
+	return strings.Clone(cut(text, limit))
 }
 
 func containerSpec(pod *corev1.Pod, name string) *corev1.Container {

@@ -162,7 +162,7 @@ func (s *starter) recordStartError(
 			FinishedAt: time.Now(),
 		},
 		reason:  "StartError",
-		message: err.Message,
+		message: shortCopy(err.Message),
 		imageID: cfg.Labels[labelImageID],
 		image:   cfg.Labels[labelImage],
 	})
