@@ -31,6 +31,11 @@ type valueMatch struct {
 	regexp  *expression
 }
 
+// contentType names the header by which a GRPCRoute matches.
+func contentType() *valueMatch {
+	return &valueMatch{ValueMatch: routing.ValueMatch{Name: "Content-Type"}, cgiName: "content_type"}
+}
+
 // prepareConditions makes the route unavailable if an expression is invalid. That condition then always holds.
 func (r *route) prepareConditions(expressions *expressionCache) {
 	add := func(specs []routing.ValueMatch, inQuery bool) {
@@ -200,10 +205,15 @@ func (m *matcher) isExhausted(r *route, used meters) bool {
 func (m *matcher) compare(r *route, path string, used meters) fit {
 	namespace := r.Source.Namespace
 	c := r.Conditions
-	if c != nil && c.GRPC && !isGRPC(m.request.Header) {
-		return inNoReading
-	}
 	f := inAllReadings
+	if c != nil && c.GRPC {
+		if !isGRPC(m.request.Header) {
+			return inNoReading
+		}
+		if m.isUnclear(contentType()) { // a backend that misses the content type serves the request as a web page
+			f = inOurReading
+		}
+	}
 	if c != nil && c.Method != "" && c.Method != m.request.Method {
 		if !r.protects() || !passesFor(m.request.Method, c.Method) {
 			return inNoReading

@@ -170,6 +170,31 @@ func TestHeaderThatTheBackendMissesOpensNoRoute(t *testing.T) {
 	}
 }
 
+// Many servers have gRPC and web pages on one port, and tell them apart by the content type.
+func TestContentTypeThatTheBackendMissesOpensNoGRPCRoute(t *testing.T) {
+	b := newBed(t)
+	app := b.echo("app")
+	calls := rule("/", app)
+	calls.Conditions = &routing.Conditions{GRPC: true}
+	pages := rule("/", app)
+	pages.BasicAuth = &routing.BasicAuth{}
+	b.serveRules(calls, pages)
+	for _, tt := range []struct{ headers, want string }{
+		{"Content-Type: text/html", "401"},
+		{"Content-Type: application/grpc", "app"},
+		{"Content-Type: application/grpc|Connection: Content-Type", "gRPC status 13"},
+		{"Content-Type: application/grpc|Content-Type: text/html", "gRPC status 13"},
+		{"Content-Type: application/grpc|Content_Type: text/html", "gRPC status 13"},
+	} {
+		a := b.get("http://a.test/admin", strings.Split(tt.headers, "|")...)
+		got := a.result()
+		if status := a.Header.Get("Grpc-Status"); status != "" {
+			got = "gRPC status " + status
+		}
+		equal(t, fmt.Sprintf("%s (the backend got %q)", tt.headers, a.seen.Header["Content-Type"]), got, tt.want)
+	}
+}
+
 func TestLookupDoesNotAllocate(t *testing.T) {
 	var routes []*routing.Route
 	for i := range 1000 {
