@@ -21,13 +21,13 @@ const (
 	BuiltIn
 	Ignored
 	NeedsSetting
-		NotChecked
+	NotChecked
 	// Public is no harm by itself. It names every route that would refuse nobody, since the input may not show what keeps it private.
 	Public
 )
 
 func (h Harm) String() string {
-		return [...]string{"Would be open", "Cannot run", "Built in, and should go", "Ignored", "Needs a setting", "Not checked", "Public"}[h]
+	return [...]string{"Would be open", "Cannot run", "Built in, and should go", "Ignored", "Needs a setting", "Not checked", "Public"}[h]
 }
 
 // Finding is one line of the report.

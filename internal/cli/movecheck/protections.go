@@ -46,7 +46,7 @@ func checkProtections(c *cluster, routes []*route, r *report) {
 		s.checkUnserved(rt)
 		s.checkTunnel(rt, guards)
 		s.checkPaths(rt)
-				s.checkEntryPoints(rt, guards)
+		s.checkEntryPoints(rt, guards)
 		s.listIfPublic(rt)
 
 	}
