@@ -111,6 +111,36 @@ func (s *survey) checkClientAddresses() {
 	}
 }
 
+// checkTCPTunnels reports the signs of a tunnel or proxy that does not set X-Forwarded-For. Trusting it is no remedy, since its clients
+// can then send that header themselves.
+func (s *survey) checkTCPTunnels() {
+	const consequence = "if the tunnel or proxy forwards only TCP and is in ingress-trusted-proxies, any client can pose as any address; " +
+		"make it end TLS and set X-Forwarded-For, or leave it out of that setting and of all allow lists"
+	const proxyProtocol = "expects the PROXY protocol, which Wherry does not support; " + consequence
+	if len(s.routes) == 0 {
+		return
+	}
+	for _, p := range s.proxies {
+		if p.expectsProxyProtocol() {
+			s.report.add(NotChecked, p, proxyProtocol)
+		}
+	}
+	for _, o := range s.objects {
+		switch {
+		case tcpTunnels.container(o) != nil:
+			s.report.add(NotChecked, o, "is a tunnel that may not set X-Forwarded-For; "+consequence)
+		case enablesProxyProtocol(o):
+			s.report.add(NotChecked, o, proxyProtocol)
+		}
+	}
+}
+
+// enablesProxyProtocol reports whether a policy of Envoy Gateway expects the PROXY protocol from clients.
+func enablesProxyProtocol(o *object) bool {
+	isOn := has(o.spec(), "proxyProtocol") || text(o.spec(), "enableProxyProtocol") == "true"
+	return o.Kind == "ClientTrafficPolicy" && isOn
+}
+
 // defaultPods is the default of pod-cidr, which is not in the input.
 const defaultPods = "10.244.0.0/16"
 

@@ -34,3 +34,23 @@ func TestEveryUnprotectedRouteIsListed(t *testing.T) {
 		})
 	}
 }
+
+// A proxy that forwards only TCP leaves X-Forwarded-For to its clients, so trusting it lets them choose their address.
+func TestTunnelThatForwardsOnlyTCP(t *testing.T) {
+	trusted := manifest("v1/ConfigMap", "wherry, namespace: kube-system", "ingress-trusted-proxies: 10.244.0.0/16")
+	route := ingress("a", "wherry", "/", withList) + trusted
+	const want = "any client can pose as any address"
+	expectFindings(t, []findingCase{
+		{"nginx", nginxWith("use-proxy-protocol: 'true'", withList+", ") + trusted, NotChecked, want},
+		{"Traefik", workload("image: traefik, args: [--entryPoints.web.proxyProtocol.trustedIPs=10.0.0.0/8]", "") + route,
+			NotChecked, want},
+		{"HAProxy", workload("image: haproxytech/kubernetes-ingress, args: [--configmap=default/c]", "") + route +
+			manifest("v1/ConfigMap", "c", "proxy-protocol: 10.0.0.0/8"), NotChecked, want},
+		{"Envoy", envoy("ClientTrafficPolicy", onGateway, "enableProxyProtocol: true") + trusted, NotChecked, want},
+		{"Envoy's newer field", envoy("ClientTrafficPolicy", onGateway, "proxyProtocol: {}") + trusted, NotChecked, want},
+		{"frp", workload("image: fatedier/frpc", "") + route, NotChecked, want},
+		{"a tunnel for HTTP", workload("image: cloudflare/cloudflared", "") + route, NotChecked, ""},
+		{"turned off", nginxWith("use-proxy-protocol: 'false'", "") +
+			manifest("v1/Service", "proxy", "type: LoadBalancer, selector: {app: proxy}, ports: [{port: 80}]"), NotChecked, ""},
+	})
+}

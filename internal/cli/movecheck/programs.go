@@ -63,7 +63,10 @@ var programs = []program{
 }
 
 // tunnels has the images whose pods bring requests from the Internet. They stay, so they are not among the programs.
-var tunnels = program{images: "cloudflared fosrl/newt frpc rathole inlets-pro"}
+var tunnels = program{images: "cloudflared fosrl/newt " + tcpTunnels.images}
+
+// tcpTunnels has the tunnels that may forward connections without reading their requests.
+var tcpTunnels = program{images: "frpc rathole inlets-pro"}
 
 // programOf returns the program to which a workload or a custom object belongs, or nil.
 func programOf(o *object) *program {

@@ -53,6 +53,7 @@ func checkProtections(c *cluster, routes []*route, r *report) {
 	s.checkUnused()
 	s.checkClasses()
 	s.checkClientAddresses()
+	s.checkTCPTunnels()
 	s.checkIdentityHeaders()
 	checkNetworkPolicies(c, routes, r)
 	for _, p := range s.proxies {

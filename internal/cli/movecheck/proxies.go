@@ -165,6 +165,14 @@ func (p *proxy) isBehindProxy() bool {
 	})
 }
 
+// expectsProxyProtocol reports whether the proxy learns the client's address by the PROXY protocol.
+func (p *proxy) expectsProxyProtocol() bool {
+	return slices.ContainsFunc(p.keys(""), func(key string) bool {
+		isSwitch := isOneOf(key, "use-proxy-protocol proxy-protocol") || mentions(key, "proxyprotocol.trustedips proxyprotocol.insecure")
+		return isSwitch && !strings.EqualFold(p.options[key], "false")
+	})
+}
+
 // classFor returns the class to which the proxy is limited for a route's kind, or "".
 func (p *proxy) classFor(r *route) string {
 	switch {
