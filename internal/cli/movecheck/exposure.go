@@ -60,11 +60,25 @@ func (s *survey) checkClasses() {
 // listIfPublic names a route that would lead every client to an application. It does not ask why the route might be private now, so
 // it also finds the reasons that no other check knows, such as the ports that a router forwards.
 func (s *survey) listIfPublic(r *route) {
-	if r.isForeign() || len(r.backendNames) == 0 || r.isProtected() {
-		return
+	switch {
+	case r.isForeign(), len(r.backendNames) == 0, r.hasLogin(), r.demandsCertificate():
+	case len(r.allowLists()) == 0:
+		s.report.add(Public, r.String(), "would have neither authentication nor an allow list; if one of these is private now, "+
+			"annotate it with %sallowlist-source-range", nginx)
+	case !slices.ContainsFunc(r.allowLists(), s.limitsTunnels):
+		s.report.add(Public, r.String(), "would admit the visitors of any tunnel in the cluster that leads to its address; if one of "+
+			"these is private now, annotate it with an %sallowlist-source-range that leaves out the pod network, by default %s",
+			nginx, defaultPods)
 	}
-	s.report.add(Public, r.String(), "would have neither authentication nor an allow list; if one of these is private now, "+
-		"annotate it with %sallowlist-source-range", nginx)
+}
+
+// limitsTunnels reports whether an allow list would refuse a tunnel's pod, or see its visitors. The check cannot recognize every tunnel.
+func (s *survey) limitsTunnels(list guard) bool {
+	if list.atBalancer {
+		return false
+	}
+	pods := parseNetworks(defaultPods)
+	return !within(pods, list.networks) || within(pods, s.settings.Ingress.TrustedProxies.Prefixes())
 }
 
 // checkUnserved reports an unprotected Ingress without a class that the present controllers ignore.

@@ -34,6 +34,8 @@ type guard struct {
 	networks []netip.Prefix
 	// atBalancer means that the list is a load balancer's, and so does not apply to pods.
 	atBalancer bool
+	// byEntryPoint means that a private route is kept from an entry point of the proxy, to which a tunnel's pod may lead.
+	byEntryPoint bool
 	// server is the URL that is asked about each request, if Wherry can ask it in the same way. forwards means that the server sends
 	// the redirect to its login page itself.
 	server   string

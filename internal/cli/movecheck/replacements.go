@@ -83,7 +83,8 @@ func (r *route) allowLists() (lists []guard) {
 
 // replacesList reports whether an allow list admits no more clients than a former list or a private address.
 func (g guard) replacesList(former guard) bool {
-	if g.atBalancer && former.kind == allowList && !former.atBalancer { // a tunnel's pod would bring the Internet past it
+	wasInProxy := former.byEntryPoint || former.kind == allowList && !former.atBalancer
+	if g.atBalancer && wasInProxy { // a tunnel's pod would bring the Internet past it
 		return false
 	}
 	return former.networks == nil || within(g.networks, former.networks)

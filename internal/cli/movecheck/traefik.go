@@ -94,7 +94,7 @@ func (t *traefik) entryPointGuards(r *route, all []*route) []guard {
 	}
 	source := "Traefik's entry point " + names[0]
 	if !slices.ContainsFunc(names, isUsual) {
-		return []guard{{kind: private, source: source}}
+		return []guard{{kind: private, byEntryPoint: true, source: source}}
 	}
 	for _, other := range all {
 		list := other.entryPoints()
@@ -102,14 +102,14 @@ func (t *traefik) entryPointGuards(r *route, all []*route) []guard {
 			mayPublish := slices.ContainsFunc(list, isUsual) || mentions(name, "tunnel cloudflare dmz")
 			isFurther := mayPublish && !isUsual(name) && !isPrivate(name) && !slices.Contains(names, name)
 			if isFurther || isPublic(name) {
-				return []guard{{kind: private, source: source + ", which the clients of " + name + " do not reach"}}
+				return []guard{{kind: private, byEntryPoint: true, source: source + ", which the clients of " + name + " do not reach"}}
 			}
 		}
 	}
 	for _, p := range t.proxies { // a route that names no entry point may be on these, and the router may forward to them
 		for _, key := range p.keys("entrypoints.") {
 			if name := strings.Split(key, ".")[1]; isPublic(name) {
-				return []guard{{kind: private, source: source + ", which the clients of " + name + " do not reach"}}
+				return []guard{{kind: private, byEntryPoint: true, source: source + ", which the clients of " + name + " do not reach"}}
 			}
 		}
 	}
