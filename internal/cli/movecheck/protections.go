@@ -48,7 +48,6 @@ func checkProtections(c *cluster, routes []*route, r *report) {
 		s.checkPaths(rt)
 		s.checkEntryPoints(rt, guards)
 		s.listIfPublic(rt)
-
 	}
 	s.checkUnused()
 	s.checkClasses()
