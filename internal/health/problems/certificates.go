@@ -64,6 +64,11 @@ func checkCertificates(s *search, config routing.Config) {
 
 func (c hostCertificate) secretKey() api.Key { return keyOf(secrets, path.Dir(c.source), c.secret) }
 
+// ownerOfHost returns the object that has asked for a certificate.
+func ownerOfHost(s *search, c hostCertificate) api.Object {
+	return s.hostOwners.get(c.owner, func() api.Object { return s.snap.Lookup(c.owner) })
+}
+
 // reportSecret returns the finding of the Secret with a certificate that is in trouble.
 func reportSecret(s *search, c hostCertificate) *Finding {
 	if f := s.find(c.secretKey(), aspectCertificate); f != nil {
@@ -93,11 +98,12 @@ func hostCertificates(s *search, config routing.Config) []hostCertificate {
 	managed := managedCertificates(s)
 	root := ingressCA(s) // its certificates are issued on demand, and last while it does
 	var list []hostCertificate
+	var leaves answers[string, *x509.Certificate] // thousands of hosts may share a large certificate
 	add := func(host string, owner routing.Source, keyPair, managedName string) {
 		c := hostCertificate{host: host, owner: sourceKey(owner)}
 		switch {
 		case keyPair != "":
-			c.leaf = ingresses.Leaf([]byte(config.KeyPairs[keyPair].Certificate))
+			c.leaf = leaves.get(keyPair, func() *x509.Certificate { return ingresses.Leaf([]byte(config.KeyPairs[keyPair].Certificate)) })
 			c.secret = path.Base(keyPair)
 			c.issuer = "Secret " + c.secret
 			c.source = keyPair
@@ -177,7 +183,7 @@ func certificateTrouble(s *search, c hostCertificate) *Finding {
 	switch {
 	case c.leaf == nil:
 		f.Reason = "CertificateMissing"
-		f.Since = s.past(lastChange(s.snap.Lookup(c.owner)))
+		f.Since = s.past(lastChange(ownerOfHost(s, c)))
 		f.Cause = c.host + " has no certificate yet, so browsers warn"
 		f.Quiet = s.recent(f.Since, 5*patience)
 		f.blame(cmp.Or(s.failure(proxyKey), s.failure(keyOf(daemonSets, routing.Namespace, routing.Name))))
@@ -215,7 +221,7 @@ func suggestCertificate(s *search, f *Finding, c hostCertificate) {
 	}
 	f.Advice = "The cluster keeps trying. Check the name's DNS record and port 80"
 	f.Remedy = remedy.Wherry(c.owner.Namespace, "describe %s", targetAs(s.kindOf(c.owner), c.owner.Name))
-	if e := s.event(s.snap.Lookup(c.owner), "CertificateFailed"); e.Message != "" {
+	if e := s.event(ownerOfHost(s, c), "CertificateFailed"); e.Message != "" {
 		f.quote(e)
 		f.Quiet = false
 	}

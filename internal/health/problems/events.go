@@ -65,9 +65,14 @@ func (s *search) event(obj metav1.Object, filter string) *corev1.Event {
 		uid:       string(obj.GetUID()),
 		filter:    filter,
 	}
+	return s.newestEvents.get(query, func() *corev1.Event { return s.readEvent(obj, query) })
+}
+
+// readEvent is event without the cache.
+func (s *search) readEvent(obj metav1.Object, query eventQuery) *corev1.Event {
 	for _, r := range slices.Backward(s.events()[query]) {
 		e := get[*corev1.Event](s, r.Key)
-		if e == nil || !mayKnow(s, e.Source, obj, filter) {
+		if e == nil || !mayKnow(s, e.Source, obj, query.filter) {
 			continue // a forged Event must not hide a true one
 		}
 		if s.recent(lastSeen(e), eventLife(e.Reason)) {

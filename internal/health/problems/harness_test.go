@@ -121,8 +121,11 @@ func changesOf(name string, fields any) []store.Change {
 	case "observed":
 		return nil
 	case "certificate":
-		days := decodeAs[struct{ Days int }](fields).Days
-		return []store.Change{putObject(keyPair(days))}
+		c := decodeAs[struct {
+			Days  int
+			Names []string
+		}](fields)
+		return []store.Change{putObject(keyPair(c.Days, c.Names...))}
 	case "recovery":
 		return []store.Change{putRecord(backupcatalog.RecoveryKey, fields)}
 	case "restore":
@@ -179,11 +182,11 @@ func putBackups(fields any) []store.Change {
 }
 
 // keyPair returns the Secret of a certificate that is valid for 90 days, and expires some days after noon.
-func keyPair(days int) *corev1.Secret {
+func keyPair(days int, moreNames ...string) *corev1.Secret {
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1),
-		DNSNames:     []string{"shop.example.com"},
+		DNSNames:     append([]string{"shop.example.com"}, moreNames...),
 		NotBefore:    noon.AddDate(0, 0, days-90),
 		NotAfter:     noon.AddDate(0, 0, days),
 	}

@@ -60,7 +60,9 @@ type search struct {
 	described       answers[api.Key, []projects.Described]
 	usableSnapshots answers[api.Key, bool]
 	listedBy        answers[string, map[listed]bool]
-	silenced        answers[*Finding, bool]
+	silenced        answers[objectReason, bool]
+	newestEvents    answers[eventQuery, *corev1.Event]
+	hostOwners      answers[api.Key, api.Object]
 }
 
 // answers caches the results of a function. The zero value is ready for use.

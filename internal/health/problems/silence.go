@@ -6,6 +6,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/settings"
@@ -67,8 +68,14 @@ func silencedFor(s *search, f *Finding) bool {
 	return false
 }
 
+// objectReason is all that decides whether a finding is silenced.
+type objectReason struct {
+	object api.Key
+	reason string
+}
+
 func (s *search) isSilenced(f *Finding) bool {
-	return s.silenced.get(f, func() bool { return silenced(s.snap, f) })
+	return s.silenced.get(objectReason{f.Key, f.Reason}, func() bool { return silenced(s.snap, f) })
 }
 
 // silenced reports whether an annotation silences a problem.

@@ -256,6 +256,41 @@ func TestManyReferencesDelayNoSearch(t *testing.T) {
 	}
 }
 
+// A namespace can have thousands of hosts, which share an Ingress, its Events and a certificate.
+func TestManyHostsDelayNoSearch(t *testing.T) {
+	const n = 500
+	var hosts []any
+	for i := range n {
+		hosts = append(hosts, fmt.Sprintf("h%d.example.com", i))
+	}
+	spec := patchOf(`{rules: null, defaultBackend: {service: {name: web, port: {number: 80}}}}`)
+	spec["tls"] = []any{patch{"hosts": hosts, "secretName": "tls"}}
+	manyHosts := patch{"ingress": patch{"spec": spec}}
+	forged := patch{}
+	for i := range 1000 {
+		forged[fmt.Sprint("event ", i)] = patchOf(fmt.Sprintf(`{kind: Event, metadata: {name: e%d}, involvedObject: {uid: Ingress/web},
+			type: Warning, reason: CertificateFailed, source: {component: kubelet, host: n1}}`, i))
+	}
+	large := patch{"metadata": patch{"annotations": patch{Silence: "true", "padding": strings.Repeat("x", 250<<10)}}}
+	broken(t) // loads the kinds
+	for _, tt := range []struct {
+		name    string
+		changes patch
+	}{
+		{"a large certificate", patch{"certificate": patch{"days": 3, "names": slices.Repeat([]string{"*.example.com"}, 3000)}}},
+		{"forged Events", forged},
+		{"a large Ingress that is silenced", patch{"ingress": large}},
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		r := broken(t, cases()["certificate not issued"], manyHosts, tt.changes)
+		runtime.ReadMemStats(&after)
+		if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib > 60 || len(r.Certificates) != n {
+			t.Errorf("%s: %d hosts take %d MiB of allocations, want %d hosts and at most 60 MiB", tt.name, len(r.Certificates), mib, n)
+		}
+	}
+}
+
 // The cache of compiled selectors is small, so every search compiles the selectors of waiting pods again.
 func TestCompilingSelectorsDelaysNoSearch(t *testing.T) {
 	x := &deviceIndex{
