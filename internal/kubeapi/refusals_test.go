@@ -30,11 +30,14 @@ func numbered(n int, format string) string {
 func TestInvalidValuesDoNotMultiplyASelector(t *testing.T) {
 	c := start(t, options{})
 	key := strings.Repeat("k", 253) + "/k"
-	path := maps + "?watch=true&labelSelector=" + url.QueryEscape(key+" in (") + numbered(3000, "-%x") + ")"
-	var a answer
-	mib := allocatedMiB(func() { a = c.doAs(t, c.http(t), "GET", path, "") })
-	if a.StatusCode != 403 || mib > 100 {
-		t.Errorf("an anonymous request of %d bytes gets %d and allocates %d MiB, want 403 and at most 100", len(path), a.StatusCode, mib)
+	for _, value := range []string{"-%x", "\u0085%x"} { // U+0085 is white space for Go, but not in a selector
+		path := maps + "?watch=true&labelSelector=" + url.QueryEscape(key+" in (") + numbered(2500, value) + ")"
+		var a answer
+		mib := allocatedMiB(func() { a = c.doAs(t, c.http(t), "GET", path, "") })
+		if a.StatusCode != 403 || mib > 100 {
+			t.Errorf("%q: an anonymous request of %d bytes gets %d and allocates %d MiB, want 403 and at most 100",
+				value, len(path), a.StatusCode, mib)
+		}
 	}
 	if a := c.do(t, "GET", maps+"?labelSelector=a+in+("+numbered(100, "v%d")+",),example.com/b", ""); a.StatusCode != 200 {
 		t.Errorf("a selector with many valid values gets %d %s, want 200", a.StatusCode, a.text)

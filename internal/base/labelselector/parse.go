@@ -13,6 +13,9 @@ import (
 // and need quadratic time to join these errors: 16 KiB of text would allocate gigabytes.
 const maxUnchecked = 16
 
+// whiteSpace is what labels.Parse skips. Any other white space is part of a value, and makes it invalid.
+const whiteSpace = " \t\r\n"
+
 // Parse is labels.Parse for text that a client has chosen.
 func Parse(text string) (labels.Selector, error) {
 	_, lists, _ := strings.Cut(text, "(")
@@ -20,7 +23,7 @@ func Parse(text string) (labels.Selector, error) {
 		list, _, _ := strings.Cut(part, ")")
 		values := strings.Split(list, ",")
 		for i, v := range values {
-			values[i] = strings.TrimSpace(v)
+			values[i] = strings.Trim(v, whiteSpace)
 		}
 		if err := checkLongList(values); err != nil {
 			return nil, fmt.Errorf("unable to parse requirement: %w", err)
