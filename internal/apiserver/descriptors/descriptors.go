@@ -90,8 +90,14 @@ func (r *resolver) FindFileByPath(path string) (protoreflect.FileDescriptor, err
 	return files.FindFileByPath(path)
 }
 
+// maxName is far longer than any name in the set. The registry looks up each prefix that ends at a dot, which takes quadratic time.
+const maxName = 1024
+
 // FindDescriptorByName returns a message, service, method or other descriptor by its full name.
 func (r *resolver) FindDescriptorByName(name protoreflect.FullName) (protoreflect.Descriptor, error) {
+	if len(name) > maxName {
+		return nil, protoregistry.NotFound
+	}
 	files, err := r.files()
 	if err != nil {
 		return nil, err

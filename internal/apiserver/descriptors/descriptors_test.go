@@ -5,6 +5,7 @@ import (
 	"context"
 	"net"
 	"slices"
+	"strings"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -17,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/cost"
 )
 
 // ask opens a reflection stream to a server with a public service and a service of the daemons.
@@ -116,4 +118,23 @@ func files(t *testing.T, resp *v1.ServerReflectionResponse) []string {
 		paths = append(paths, fd.GetName())
 	}
 	return paths
+}
+
+// Reflection needs no credentials.
+func TestLongSymbolsAreNotSearched(t *testing.T) {
+	s := ask(t)
+	dots := strings.Repeat(".", 400<<10)
+	for _, req := range []*v1.ServerReflectionRequest{
+		{MessageRequest: &v1.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: dots}},
+		{MessageRequest: &v1.ServerReflectionRequest_AllExtensionNumbersOfType{AllExtensionNumbersOfType: dots}},
+	} {
+		cost.Bound(t, func() {
+			if err := s.Send(req); err != nil {
+				t.Fatal(err)
+			}
+			if resp, err := s.Recv(); err != nil || resp.GetErrorResponse() == nil {
+				t.Errorf("the search returns %v and the refusal %v, want only a refusal", err, resp.GetErrorResponse())
+			}
+		})
+	}
 }

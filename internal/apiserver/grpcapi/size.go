@@ -2,6 +2,7 @@ package grpcapi
 
 import (
 	"context"
+	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
@@ -31,7 +32,7 @@ func (l SizeLimit) Stream(srv any, s grpc.ServerStream, info *grpc.StreamServerI
 	if isDaemonTraffic(info.FullMethod) {
 		return next(srv, s)
 	}
-	return next(srv, &limitedStream{ServerStream: s, limit: l})
+	return next(srv, &limitedStream{ServerStream: s, limit: l, open: strings.HasPrefix(info.FullMethod, "/grpc.")})
 }
 
 func (l SizeLimit) check(ctx context.Context, request any) error {
@@ -44,10 +45,11 @@ func (l SizeLimit) check(ctx context.Context, request any) error {
 	return authz.ErrNoRole
 }
 
-// limitedStream checks only the first message, by which a stream is authorized.
+// limitedStream checks only the first message, by which a stream is authorized, unless the stream is open.
 type limitedStream struct {
 	grpc.ServerStream
 	limit   SizeLimit
+	open    bool // the stream needs no credentials, so no message is authorized
 	checked bool
 }
 
@@ -56,6 +58,6 @@ func (s *limitedStream) RecvMsg(m any) error {
 	if err := s.ServerStream.RecvMsg(m); err != nil || s.checked {
 		return err
 	}
-	s.checked = true
+	s.checked = !s.open
 	return s.limit.check(s.Context(), m)
 }
