@@ -169,6 +169,7 @@ func Strictness(found []error, validation string) (warnings []string, err error)
 	if len(found) == 0 || validation == ValidateIgnore {
 		return nil, nil
 	}
+	found = apierr.First(found)
 	if validation == ValidateStrict {
 		return nil, &StrictError{runtime.NewStrictDecodingError(found)}
 	}

@@ -147,12 +147,17 @@ func (d *Dynamic) SetMap(all map[string]any) (unknown []error, err error) {
 			return nil, err
 		}
 		for _, path := range removed {
-			unknown = append(unknown, fmt.Errorf("unknown field %q", path))
+			unknown = append(unknown, unknownField(path))
 		}
 	}
 	*d = Dynamic{TypeMeta: typed.TypeMeta, ObjectMeta: typed.Metadata, Content: content}
 	return unknown, nil
 }
+
+// unknownField is the path of a field that was pruned. Its text is made on demand, because a response may name only a few.
+type unknownField string
+
+func (f unknownField) Error() string { return fmt.Sprintf("unknown field %q", string(f)) }
 
 // MarshalJSON implements json.Marshaler.
 func (d *Dynamic) MarshalJSON() ([]byte, error) {

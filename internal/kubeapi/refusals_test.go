@@ -70,3 +70,30 @@ func TestErrorsDoNotRepeatALongName(t *testing.T) {
 	c.refusesCheaply(t, pods, fmt.Sprintf(pod, long, numbered(490, `{"name":"v%d","ephemeral":{}}`)))
 	c.refusesCheaply(t, pods, fmt.Sprintf(pod, "a", fmt.Sprintf(bundle, strings.Repeat(".", 1<<20)+"/a")))
 }
+
+// repeated returns n copies of an entry, separated by commas.
+func repeated(n int, entry string) string { return strings.Repeat(entry+",", n-1) + entry }
+
+// Each error has the whole path of its field, and JSON needs six bytes for a "<".
+func TestPathsDoNotMultiplyAResponse(t *testing.T) {
+	c := start(t, options{})
+	c.define(t)
+	c.do(t, "POST", maps, `{"metadata":{"name":"a"}}`)
+	key := strings.Repeat("<", 20_000)
+	const apply = "Content-Type: application/apply-patch+yaml"
+	const pod = `{"apiVersion":"v1","kind":"Pod","spec":{"containers":[{"name":%q,"args":[%s]}]}}`
+	const widget = `{"apiVersion":"example.com/v1","kind":"Widget","metadata":{"ownerReferences":[%s]}}`
+	for _, tt := range []struct{ name, path, body, header, want string }{
+		{"wrong types", "/api/v1/namespaces/demo/pods/a?fieldManager=a", fmt.Sprintf(pod, key, repeated(200, "0")), apply,
+			"expected string"},
+		{"a custom resource", "/apis/example.com/v1/namespaces/demo/widgets/a?fieldManager=a",
+			fmt.Sprintf(widget, fmt.Sprintf(`{"uid":%q,"apiVersion":0,"kind":0,"name":0}`, strings.Repeat(key, 30))), apply,
+			"expected string"},
+		{"duplicate fields", maps + "/a?fieldValidation=Strict", fmt.Sprintf(`{%q:{%s}}`, key, numbered(100, `"%[1]d":0,"%[1]d":0`)),
+			"Content-Type: application/merge-patch+json", "duplicate field"},
+	} {
+		if a := c.do(t, "PATCH", tt.path, tt.body, tt.header); len(a.text) > 8<<20 || !strings.Contains(a.text, tt.want) {
+			t.Errorf("%s: the response has %d bytes: %.200s; want %q in at most 8 MiB", tt.name, len(a.text), a.text, tt.want)
+		}
+	}
+}

@@ -17,6 +17,7 @@ import (
 	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
 	kjson "sigs.k8s.io/json"
 
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/safeyaml"
 )
 
@@ -163,7 +164,7 @@ func isJSON(chunk []byte) bool {
 func objectsOf(document int, text []byte) ([]Object, error) {
 	var content any
 	duplicates, err := kjson.UnmarshalStrict(text, &content, kjson.DisallowDuplicateFields)
-	if err := errors.Join(err, errors.Join(duplicates...)); err != nil {
+	if err := errors.Join(err, errors.Join(apierr.First(duplicates)...)); err != nil {
 		return nil, err
 	}
 	fields, _ := content.(map[string]any)

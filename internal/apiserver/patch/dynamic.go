@@ -88,7 +88,7 @@ func (t dynamicTypes) ObjectToTyped(obj runtime.Object, opts ...typed.Validation
 	if err := checkPaths(typ, content); err != nil {
 		return nil, err
 	}
-	return typ.FromUnstructured(content, opts...)
+	return firstErrors(typ.FromUnstructured(content, opts...))
 }
 
 // dynamicOf converts decoded JSON to an object of a dynamic kind. Encoding it

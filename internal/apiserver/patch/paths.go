@@ -3,9 +3,12 @@ package patch
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	smdschema "sigs.k8s.io/structured-merge-diff/v6/schema"
 	"sigs.k8s.io/structured-merge-diff/v6/typed"
+
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // maxPathBytes limits the paths of all values of an object together. The library spells out the whole path, with the keys
@@ -94,4 +97,12 @@ func keyLength(keys []string, item any) int {
 		length += len(key) + len(fmt.Sprintf("=%#v", entries[key]))
 	}
 	return length
+}
+
+// firstErrors shortens the library's list of errors before its text is made, which would be copied and escaped several times.
+func firstErrors(v *typed.TypedValue, err error) (*typed.TypedValue, error) {
+	if all, ok := errors.AsType[typed.ValidationErrors](err); ok {
+		return v, typed.ValidationErrors(slices.Clone(apierr.First(all)))
+	}
+	return v, err
 }

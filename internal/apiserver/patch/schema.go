@@ -122,7 +122,7 @@ func (t mixedTypes) ObjectToTyped(obj runtime.Object, opts ...typed.ValidationOp
 		}
 	}
 	if maps || !slices.Contains(opts, typed.AllowDuplicates) {
-		return t.TypeConverter.ObjectToTyped(obj, opts...)
+		return firstErrors(t.TypeConverter.ObjectToTyped(obj, opts...))
 	}
 	// An object with a Go type always matches its schema. The check, which takes a
 	// third of the time spent on managed fields in a write, is therefore skipped.

@@ -109,21 +109,21 @@ const (
 	maxCauseBytes = 512 << 10
 )
 
-// namedCauses returns how many errors a response names.
-func namedCauses(errs field.ErrorList) int {
+// First returns the first errors of a list, as many as fit into a response.
+func First[E error](errs []E) []E {
 	length := 0
 	for i, e := range errs {
-		if i == maxCauses || length > maxCauseBytes {
-			return i
+		if length > maxCauseBytes {
+			return errs[:i]
 		}
 		length += len(e.Error())
 	}
-	return len(errs)
+	return errs
 }
 
 // Invalid returns the error `Deployment.apps "x" is invalid: ` with one cause per validation error.
 func Invalid(kind, name string, errs field.ErrorList) error {
-	named := namedCauses(errs)
+	named := len(First(errs[:min(len(errs), maxCauses)]))
 	if more := len(errs) - named; more > 0 {
 		errs = append(errs[:named:named], field.Invalid(nil, field.OmitValueType{}, fmt.Sprintf("and %d errors more", more)))
 	}
