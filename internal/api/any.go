@@ -3,6 +3,7 @@ package api
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"reflect"
 	"strings"
 
@@ -11,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+
+	"github.com/wherry-project/wherry/internal/base/safejson"
 )
 
 const typePrefix = "type.googleapis.com/"
@@ -97,13 +100,15 @@ func ProtobufObject(a *anypb.Any) *wherryv1.Object {
 	return &wherryv1.Object{Content: &wherryv1.Object_Protobuf{Protobuf: a}}
 }
 
-// FromAny unwraps an Any into a message of a known type.
-func FromAny(a *anypb.Any, into protoUnmarshaler) error {
+// FromAny unwraps an Any into a message of a known type. It does not limit lists, because nodes must read every stored object.
+func FromAny(a *anypb.Any, into protoUnmarshaler) error { return fromAny(a, into, math.MaxInt) }
+
+func fromAny(a *anypb.Any, into protoUnmarshaler, maxItems int) error {
 	want := typePrefix + MessageName(into)
 	if a == nil || a.TypeUrl != want {
 		return fmt.Errorf("want %s, got %q", want, a.GetTypeUrl())
 	}
-	if err := unmarshalMessage(a.Value, into); err != nil {
+	if err := unmarshalMessage(a.Value, into, maxItems); err != nil {
 		return fmt.Errorf("decode %s: %w", want, err)
 	}
 	return nil
@@ -154,7 +159,7 @@ func (t *Kinds) CustomOf(a *anypb.Any, validation string) (Object, []string, err
 }
 
 func unwrap(a *anypb.Any, obj Object, gvk schema.GroupVersionKind) (Object, error) {
-	if err := FromAny(a, obj); err != nil {
+	if err := fromAny(a, obj, safejson.MaxItems); err != nil {
 		return nil, err
 	}
 	obj.GetObjectKind().SetGroupVersionKind(gvk)

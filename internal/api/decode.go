@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/safejson"
 	"github.com/wherry-project/wherry/internal/base/safeyaml"
 )
 
@@ -91,7 +92,7 @@ func DecodeProtobuf(body []byte, want schema.GroupVersionKind, into runtime.Obje
 	if err := SameKind(got, want); err != nil {
 		return err
 	}
-	if err := unmarshalMessage(raw, m); err != nil {
+	if err := unmarshalMessage(raw, m, safejson.MaxItems); err != nil {
 		return cannotDecode(body, named(got, want), want, err)
 	}
 	into.GetObjectKind().SetGroupVersionKind(named(got, want))
@@ -145,7 +146,7 @@ func decodeText(body, original []byte, want schema.GroupVersionKind, into runtim
 // a *StrictError.
 func Unmarshal(body, original []byte, into any, validation string) (warnings []string, err error) {
 	if validation == ValidateIgnore {
-		if err := checkJSONQuantities(body, into); err != nil {
+		if err := checkJSON(body, into); err != nil {
 			return nil, err
 		}
 		return nil, kjson.UnmarshalCaseSensitivePreserveInts(body, into)

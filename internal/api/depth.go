@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/safejson"
 )
 
 // maxDepth is the maximum nesting depth of protobuf messages from clients, the same as for JSON.
@@ -21,6 +22,8 @@ type nesting map[reflect.Type]*shape
 // shape describes the fields of a message that contain messages.
 type shape struct {
 	fields map[protowire.Number]*shape
+	// lists has the repeated fields of any type.
+	lists map[protowire.Number]bool
 	// entry is set for an entry of a map, which is encoded as a message with a key and a value.
 	entry bool
 }
@@ -51,7 +54,7 @@ func (n nesting) build(t reflect.Type) *shape {
 	if s := n[t]; s != nil {
 		return s
 	}
-	s := &shape{fields: map[protowire.Number]*shape{}}
+	s := &shape{fields: map[protowire.Number]*shape{}, lists: map[protowire.Number]bool{}}
 	n[t] = s
 	for i := range t.NumField() {
 		parts := strings.Split(t.Field(i).Tag.Get("protobuf"), ",")
@@ -59,15 +62,17 @@ func (n nesting) build(t reflect.Type) *shape {
 			continue
 		}
 		if number, err := strconv.Atoi(parts[1]); err == nil {
-			s.fields[protowire.Number(number)] = n.build(t.Field(i).Type)
+			f := t.Field(i).Type
+			s.fields[protowire.Number(number)] = n.build(f)
+			s.lists[protowire.Number(number)] = f.Kind() == reflect.Slice && f.Elem().Kind() != reflect.Uint8
 		}
 	}
 	return s
 }
 
-// check rejects a message that is nested too deeply or malformed. It cannot leave malformed messages to Kubernetes' decoders,
-// which accept some of them and would then read what no check has seen.
-func (s *shape) check(msg []byte) error {
+// check rejects a message that is nested too deeply, has more than maxItems items in its lists, or is malformed. It cannot leave
+// malformed messages to Kubernetes' decoders, which accept some of them and would then read what no check has seen.
+func (s *shape) check(msg []byte, maxItems int) error {
 	if s == nil {
 		return nil
 	}
@@ -76,6 +81,7 @@ func (s *shape) check(msg []byte) error {
 		rest  []byte
 	}
 	stack := append(make([]level, 0, 16), level{s, msg})
+	items := 0
 	for len(stack) > 0 {
 		top := &stack[len(stack)-1]
 		if len(top.rest) == 0 {
@@ -93,6 +99,12 @@ func (s *shape) check(msg []byte) error {
 		// The decoders ignore the wire types in an entry: they would take a number for a length, and read beyond the entry.
 		if top.shape.entry && typ != protowire.BytesType {
 			return apierr.BadRequest("malformed message: wire type %d in an entry of a map", typ)
+		}
+		if top.shape.lists[num] {
+			items++
+		}
+		if items > maxItems {
+			return apierr.BadRequest("%w", safejson.ErrItems)
 		}
 		value := top.rest[k : k+m]
 		top.rest = top.rest[k+m:]

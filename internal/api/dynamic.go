@@ -193,7 +193,7 @@ func UnmarshalStrict(b []byte, into any) (strict []error, err error) {
 	if d, ok := into.(*Dynamic); ok {
 		return d.unmarshalStrict(b)
 	}
-	if err := checkJSONQuantities(b, into); err != nil {
+	if err := checkJSON(b, into); err != nil {
 		return nil, err
 	}
 	return kjson.UnmarshalStrict(b, into)

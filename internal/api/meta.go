@@ -9,6 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/wherry-project/wherry/internal/base/safejson"
 )
 
 // maxControllers is the number of controllers among an object's owners up to which validation names each. Kubernetes repeats the
@@ -19,6 +21,9 @@ const maxControllers = 16
 // kind's rule, labels, the size of annotations, owners, finalizers and managed fields. The name
 // must already have been generated from generateName.
 func ValidateMeta(k *Kind, obj Object) field.ErrorList {
+	if len(obj.GetOwnerReferences())+len(obj.GetFinalizers()) > safejson.MaxItems { // decoding does not limit custom resources
+		return field.ErrorList{field.Forbidden(field.NewPath("metadata"), safejson.ErrItems.Error())}
+	}
 	if countControllers(obj) > maxControllers {
 		at := field.NewPath("metadata", "ownerReferences")
 		return field.ErrorList{field.Invalid(at, field.OmitValueType{}, "Only one reference can have Controller set to true")}

@@ -7,20 +7,24 @@ import (
 	kjson "sigs.k8s.io/json"
 
 	"github.com/wherry-project/wherry/internal/base/quantities"
+	"github.com/wherry-project/wherry/internal/base/safejson"
 )
 
-// CheckQuantities returns an error if converting the unstructured content to the type of into would never end.
-func CheckQuantities(content map[string]any, into any) error {
+// CheckContent returns an error if converting the unstructured content to the type of into would take too much time or memory.
+func CheckContent(content map[string]any, into any) error {
 	text, err := json.Marshal(content)
 	if err != nil {
 		return err
 	}
-	return checkJSONQuantities(text, into)
+	return checkJSON(text, into)
 }
 
-func checkJSONQuantities(text []byte, into any) error {
+func checkJSON(text []byte, into any) error {
 	if _, dynamic := into.(*Dynamic); dynamic {
-		return nil // has no quantities
+		return nil // has no quantities, and its items are not structs
+	}
+	if err := safejson.CheckItems(text); err != nil {
+		return err
 	}
 	return quantities.CheckJSON(text, func(spoiled []byte) error {
 		return kjson.UnmarshalCaseSensitivePreserveInts(spoiled, emptyLike(into))
@@ -30,9 +34,9 @@ func checkJSONQuantities(text []byte, into any) error {
 // protoUnmarshaler is implemented by all Kubernetes types.
 type protoUnmarshaler interface{ Unmarshal([]byte) error }
 
-// unmarshalMessage decodes a protobuf message of a client.
-func unmarshalMessage(encoded []byte, into protoUnmarshaler) error {
-	if err := shapeOf(reflect.TypeOf(into)).check(encoded); err != nil {
+// unmarshalMessage decodes a protobuf message of a client. Its lists may have maxItems items together.
+func unmarshalMessage(encoded []byte, into protoUnmarshaler, maxItems int) error {
+	if err := shapeOf(reflect.TypeOf(into)).check(encoded, maxItems); err != nil {
 		return err
 	}
 	err := quantities.CheckProtobuf(encoded, func(spoiled []byte) error {

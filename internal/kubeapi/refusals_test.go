@@ -6,6 +6,10 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
 )
 
 // allocatedMiB returns the memory that the process allocates while f runs.
@@ -94,6 +98,44 @@ func TestPathsDoNotMultiplyAResponse(t *testing.T) {
 	} {
 		if a := c.do(t, "PATCH", tt.path, tt.body, tt.header); len(a.text) > 8<<20 || !strings.Contains(a.text, tt.want) {
 			t.Errorf("%s: the response has %d bytes: %.200s; want %q in at most 8 MiB", tt.name, len(a.text), a.text, tt.want)
+		}
+	}
+}
+
+// An empty item takes two or three bytes of a body, and more than a kilobyte as a struct or as errors.
+func TestItemsDoNotMultiplyARequest(t *testing.T) {
+	c := start(t, options{})
+	c.define(t)
+	const n = 200_000
+	const core = "/api/v1/namespaces/demo/"
+	const annotated = `{"metadata":{"name":"a","annotations":{%q:%q}}}`
+	const json = "application/json"
+	c.do(t, "POST", core+"serviceaccounts", `{"metadata":{"name":"default"}}`)
+	c.do(t, "POST", core+"services", `{"metadata":{"name":"a"},"spec":{"clusterIP":"None"}}`)
+	empty := "[" + repeated(n, "{}") + "]"
+	finalizers := `{"metadata":{"name":"a","finalizers":[` + repeated(n, `""`) + `]}}`
+	pod, err := (&corev1.Pod{Spec: corev1.PodSpec{Tolerations: make([]corev1.Toleration, n)}}).Marshal()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct{ name, method, path, body, media, want string }{
+		{"finalizers", "POST", maps, finalizers, json, "items in all"},
+		{"containers", "POST", core + "pods?fieldValidation=Ignore", `{"spec":{"containers":` + empty + `}}`, json, "items in all"},
+		{"protobuf", "POST", core + "pods", string(api.WrapProtobuf(corev1.SchemeGroupVersion.WithKind("Pod"), pod)), api.MediaProtobuf,
+			"items in all"},
+		{"a strategic patch", "PATCH", core + "services/a", `{"status":{"loadBalancer":{"ingress":` + empty + `}}}`,
+			"application/strategic-merge-patch+json", "items in all"},
+		{"a custom resource", "POST", "/apis/example.com/v1/namespaces/demo/widgets", finalizers, json, "items in all"},
+		{"tolerations", "POST", core + "pods", fmt.Sprintf(annotated, corev1.TolerationsAnnotationKey, empty), json, "items in all"},
+		{"source ranges", "POST", core + "services",
+			fmt.Sprintf(annotated, corev1.AnnotationLoadBalancerSourceRangesKey, strings.Repeat(",", n)), json, "Too many"},
+		{"metrics", "POST", "/apis/autoscaling/v1/namespaces/demo/horizontalpodautoscalers",
+			fmt.Sprintf(annotated, "autoscaling.alpha.kubernetes.io/metrics", empty), json, "annotations: Too long"},
+	} {
+		var a answer
+		mib := allocatedMiB(func() { a = c.do(t, tt.method, tt.path, tt.body, "Content-Type: "+tt.media) })
+		if !strings.Contains(a.text, tt.want) || mib > 200 {
+			t.Errorf("%s: gets %d %.300s and allocates %d MiB, want %q and at most 200 MiB", tt.name, a.StatusCode, a.text, mib, tt.want)
 		}
 	}
 }

@@ -13,6 +13,8 @@ import (
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/base/safejson"
 )
 
 const appArmorPrefix = corev1.DeprecatedAppArmorBetaContainerAnnotationKeyPrefix
@@ -38,6 +40,10 @@ func ValidateAnnotations(all map[string]string, s *corev1.PodSpec, path *field.P
 				errs.invalid(path.Key(key), value, "must be a 32bit integer")
 			}
 		case key == corev1.TolerationsAnnotationKey && value != "":
+			if err := safejson.CheckItems([]byte(value)); err != nil {
+				errs.invalid(path.Key(key), field.OmitValueType{}, "%v", err)
+				continue
+			}
 			var list []corev1.Toleration
 			if err := json.Unmarshal([]byte(value), &list); err != nil {
 				errs.invalid(path.Key(key), value, "%v", err)

@@ -100,7 +100,7 @@ func (f *Fields) Apply(k *api.Kind, live api.Object, patch []byte, manager, subr
 		return nil, apierr.TooLarge(
 			"fields of maps and lists with more than %d entries cannot be applied; create or update the object instead", maxWidth)
 	}
-	if err := api.CheckQuantities(wanted.Object, k.New()); err != nil {
+	if err := api.CheckContent(wanted.Object, k.New()); err != nil {
 		return nil, apierr.BadRequest("%w", err)
 	}
 	owners := readableOwners(live)

@@ -13,11 +13,15 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/quantities"
+	"github.com/wherry-project/wherry/internal/base/safejson"
 )
 
 // strategic stores current, patched with a strategic merge patch, in obj. The
 // tags of obj's Go type determine how lists are merged.
 func strategic(obj, current runtime.Object, patch []byte, validation string) (warnings []string, err error) {
+	if err := safejson.CheckItems(patch); err != nil {
+		return nil, apierr.BadRequest("%w", err)
+	}
 	before, err := runtime.DefaultUnstructuredConverter.ToUnstructured(current)
 	if err != nil {
 		return nil, fmt.Errorf("convert the object to patch: %w", err)
@@ -35,7 +39,7 @@ func strategic(obj, current runtime.Object, patch []byte, validation string) (wa
 	}
 	// The stored object has been checked. A UID such as 1e234567-… must not change the error of a patch.
 	if suspect {
-		if err := api.CheckQuantities(after, obj); err != nil {
+		if err := api.CheckContent(after, obj); err != nil {
 			return nil, invalid(shown, err)
 		}
 	}

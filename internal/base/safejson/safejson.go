@@ -1,4 +1,4 @@
-// Package safejson decodes JSON that the API has not checked, such as the text of an annotation, into types that have quantities.
+// Package safejson decodes JSON that the API has not checked, such as a request body or the text of an annotation, at a bounded cost.
 package safejson
 
 import (

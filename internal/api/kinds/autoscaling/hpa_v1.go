@@ -70,7 +70,7 @@ func fromAnnotations(meta *metav1.ObjectMeta) annotated {
 	meta.Annotations = maps.Clone(meta.Annotations)
 	for name, to := range h.parts() {
 		text, ok := meta.Annotations[name]
-		if ok && safejson.Unmarshal([]byte(text), to) == nil {
+		if ok && safejson.CheckItems([]byte(text)) == nil && safejson.Unmarshal([]byte(text), to) == nil {
 			delete(meta.Annotations, name)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/safejson"
 )
 
 // maxAffinityTimeout is the maximum session affinity timeout: one day, in
@@ -223,7 +224,9 @@ func (v *serviceCheck) sourceRanges() {
 		}
 	case annotated:
 		at = field.NewPath("metadata", "annotations").Key(corev1.AnnotationLoadBalancerSourceRangesKey)
-		if strings.TrimSpace(text) != "" {
+		if n := strings.Count(text, ",") + 1; n > safejson.MaxItems {
+			v.add(field.TooMany(at, n, safejson.MaxItems))
+		} else if strings.TrimSpace(text) != "" {
 			for cidr := range strings.SplitSeq(text, ",") {
 				check(at, cidr)
 			}
