@@ -10,6 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	kjson "sigs.k8s.io/json"
+
+	"github.com/wherry-project/wherry/internal/base/safejson"
 )
 
 // Dynamic is an object of a kind without a Go type, such as a custom resource.
@@ -168,20 +170,29 @@ func (d *Dynamic) MarshalJSON() ([]byte, error) {
 	return json.Marshal(all)
 }
 
+var errNull = errors.New("the object is null")
+
 // UnmarshalJSON implements json.Unmarshaler.
 func (d *Dynamic) UnmarshalJSON(b []byte) error {
-	_, err := d.unmarshalStrict(b)
+	var all map[string]any
+	if err := kjson.UnmarshalCaseSensitivePreserveInts(b, &all); err != nil {
+		return err
+	}
+	if all == nil {
+		return errNull
+	}
+	_, err := d.SetMap(all)
 	return err
 }
 
 // unmarshalStrict decodes JSON and returns the unknown and duplicate fields.
 func (d *Dynamic) unmarshalStrict(b []byte) (strict []error, err error) {
 	var all map[string]any
-	if strict, err = kjson.UnmarshalStrict(b, &all); err != nil {
+	if strict, err = safejson.UnmarshalStrict(b, &all); err != nil {
 		return nil, err
 	}
 	if all == nil {
-		return nil, errors.New("the object is null")
+		return nil, errNull
 	}
 	unknown, err := d.SetMap(all)
 	return append(strict, unknown...), err
@@ -196,5 +207,5 @@ func UnmarshalStrict(b []byte, into any) (strict []error, err error) {
 	if err := checkJSON(b, into); err != nil {
 		return nil, err
 	}
-	return kjson.UnmarshalStrict(b, into)
+	return safejson.UnmarshalStrict(b, into)
 }

@@ -139,3 +139,22 @@ func TestItemsDoNotMultiplyARequest(t *testing.T) {
 		}
 	}
 }
+
+// The strict decoder builds the path of every duplicate field.
+func TestKeysDoNotMultiplyDuplicateFields(t *testing.T) {
+	c := start(t, options{})
+	c.define(t)
+	c.do(t, "POST", maps, `{"metadata":{"name":"a"}}`)
+	const widgets = "/apis/example.com/v1/namespaces/demo/widgets"
+	body := fmt.Sprintf(`{%q:{%s}}`, strings.Repeat("x", 50<<10), repeated(10_000, `"":0`))
+	for _, tt := range []struct{ method, path, media string }{
+		{"PATCH", maps + "/a", "application/merge-patch+json"},
+		{"PATCH", maps + "/a", "application/strategic-merge-patch+json"},
+		{"POST", widgets, "application/json"},
+		{"POST", widgets + "?fieldValidation=Ignore", "application/json"},
+	} {
+		if mib := allocatedMiB(func() { c.do(t, tt.method, tt.path, body, "Content-Type: "+tt.media) }); mib > 100 {
+			t.Errorf("%s as %s: %d bytes allocate %d MiB, want at most 100", tt.path, tt.media, len(body), mib)
+		}
+	}
+}

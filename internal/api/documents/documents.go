@@ -18,6 +18,7 @@ import (
 	kjson "sigs.k8s.io/json"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/safejson"
 	"github.com/wherry-project/wherry/internal/base/safeyaml"
 )
 
@@ -163,7 +164,7 @@ func isJSON(chunk []byte) bool {
 // objectsOf returns the object of a document, or the items of a List.
 func objectsOf(document int, text []byte) ([]Object, error) {
 	var content any
-	duplicates, err := kjson.UnmarshalStrict(text, &content, kjson.DisallowDuplicateFields)
+	duplicates, err := safejson.UnmarshalStrict(text, &content, kjson.DisallowDuplicateFields)
 	if err := errors.Join(err, errors.Join(apierr.First(duplicates)...)); err != nil {
 		return nil, err
 	}

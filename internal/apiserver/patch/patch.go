@@ -18,10 +18,10 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation/field"
-	kjson "sigs.k8s.io/json"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/safejson"
 )
 
 const (
@@ -105,7 +105,7 @@ func patchJSON(doc []byte, pt types.PatchType, patch []byte) (after []byte, foun
 		return after, nil, err
 	}
 	var v map[string]any
-	if found, err = kjson.UnmarshalStrict(patch, &v); err != nil {
+	if found, err = safejson.UnmarshalStrict(patch, &v); err != nil {
 		return nil, nil, apierr.BadRequest("error decoding patch: %w", err)
 	}
 	if limit := patchLevels(len(doc) + len(patch)); textDeeperThan(patch, limit) {

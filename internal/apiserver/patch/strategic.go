@@ -8,7 +8,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/mergepatch"
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
-	kjson "sigs.k8s.io/json"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -27,7 +26,7 @@ func strategic(obj, current runtime.Object, patch []byte, validation string) (wa
 		return nil, fmt.Errorf("convert the object to patch: %w", err)
 	}
 	changes := map[string]any{}
-	found, err := kjson.UnmarshalStrict(patch, &changes)
+	found, err := safejson.UnmarshalStrict(patch, &changes)
 	if err != nil {
 		return nil, apierr.BadRequest("%w", err)
 	}
