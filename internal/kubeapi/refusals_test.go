@@ -158,3 +158,20 @@ func TestKeysDoNotMultiplyDuplicateFields(t *testing.T) {
 		}
 	}
 }
+
+// The error about an immutable spec includes a diff, which takes quadratic or cubic time.
+func TestLargeSpecsAreNotCompared(t *testing.T) {
+	c := start(t, options{})
+	const claims = "/api/v1/namespaces/demo/persistentvolumeclaims"
+	const claim = `{"metadata":{"name":"c%d"},"spec":{"accessModes":["ReadWriteOnce"],` +
+		`"resources":{"requests":{"storage":"1"},"limits":{%s}}}}`
+	for pairs, want := range map[int]string{10: "@@", 1500: "too large to show"} {
+		c.do(t, "POST", claims, fmt.Sprintf(claim, pairs, numbered(pairs, `"%[1]da":"1","%[1]db":"1"`)))
+		changed := fmt.Sprintf(claim, pairs, numbered(pairs, `"%[1]da":"1","%[1]db":"2"`))
+		var a answer
+		mib := allocatedMiB(func() { a = c.do(t, "PUT", fmt.Sprintf("%s/c%d", claims, pairs), changed) })
+		if !strings.Contains(a.text, want) || mib > 100 {
+			t.Errorf("%d pairs of limits get %.300s and allocate %d MiB, want %q and at most 100 MiB", pairs, a.text, mib, want)
+		}
+	}
+}

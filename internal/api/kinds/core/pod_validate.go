@@ -7,7 +7,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
-	"k8s.io/apimachinery/pkg/util/diff"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
@@ -54,7 +53,7 @@ func validatePodUpdate(p, old *corev1.Pod) field.ErrorList {
 	errs = append(errs, podspec.ValidateAnnotationsUpdate(p.Annotations, old.Annotations)...)
 	munged := mungePodSpec(&p.Spec, &old.Spec)
 	if !equality.Semantic.DeepEqual(*munged, old.Spec) {
-		errs = append(errs, field.Forbidden(path, fmt.Sprintf("%s\n%v", mayChange, diff.Diff(*munged, old.Spec))))
+		errs = append(errs, field.Forbidden(path, fmt.Sprintf("%s\n%v", mayChange, difference(*munged, old.Spec))))
 	}
 	return errs
 }
