@@ -49,8 +49,14 @@ func (n *Needs) On(node *corev1.Node) Fit {
 	}
 }
 
-// Shunned reports whether a node has a NoExecute taint. Such a node gets no data merely because no other node is left.
-func Shunned(node *corev1.Node) bool {
-	var plain Needs
-	return !plain.On(node).Stays()
+// Shunned reports whether a node has a ShunningTaint. Such a node gets no data, even if it is the only node left.
+func Shunned(node *corev1.Node) bool { return ShunningTaint(node) != nil }
+
+// ShunningTaint returns the first NoExecute taint of a node, or nil. It skips the taints that end when the node is ready again.
+func ShunningTaint(node *corev1.Node) *corev1.Taint {
+	passing := []corev1.Toleration{
+		{Key: corev1.TaintNodeNotReady, Operator: corev1.TolerationOpExists},
+		{Key: corev1.TaintNodeUnreachable, Operator: corev1.TolerationOpExists},
+	}
+	return excluding(node, passing, corev1.TaintEffectNoExecute)
 }

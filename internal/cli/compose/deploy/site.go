@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/placement"
-	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/settings"
 )
 
@@ -86,11 +84,9 @@ func (p *sitePlan) chooseNodes(ctx context.Context, r *request) (err error) {
 // checkTrusted refuses a node with an administrator's NoExecute taint. The node would get the user's credentials and the data of
 // new volumes, although it can run no service.
 func checkTrusted(n *corev1.Node) error {
-	for _, t := range n.Spec.Taints {
-		if t.Effect == corev1.TaintEffectNoExecute && !slices.Contains(assignment.ConditionTaints(), t.Key) {
-			return fmt.Errorf("node %s has the taint %s, which evicts the services: remove the taint, or choose a node with --node",
-				n.Name, t.Key)
-		}
+	if t := placement.ShunningTaint(n); t != nil {
+		return fmt.Errorf("node %s has the taint %s, which evicts the services: remove the taint, or choose a node with `up --node`",
+			n.Name, t.Key)
 	}
 	return nil
 }
