@@ -13,8 +13,8 @@ import (
 	"github.com/wherry-project/wherry/internal/base/safejson"
 )
 
-// maxControllers is the number of controllers among an object's owners up to which validation names each. Kubernetes repeats the
-// name of the first controller in the error about every other.
+// maxControllers limits the controllers among the owners that reach Kubernetes' validation, which quotes all owners in the error
+// about each further controller.
 const maxControllers = 16
 
 // ValidateMeta checks the metadata of an object on create and update: the name according to the

@@ -116,7 +116,7 @@ func TestExportFollowsNoLink(t *testing.T) {
 	checkError(t, c.writeArchive(t.Context(), t.TempDir(), bytes.NewReader(archive)), "is incomplete")
 }
 
-// meddler is an empty reader that calls itself.
+// meddler is an empty reader that runs a function when it is read.
 type meddler func()
 
 func (m meddler) Read([]byte) (int, error) {

@@ -23,8 +23,9 @@ const Silence = "wherry.dev/silence"
 func limitQuiet(s *search) {
 	for _, f := range s.Findings {
 		root := f.Root()
-		blamesNode := root.Resource == nodes && f.Parent == root // the time of a pod behind its claim may be that of its start
-		lasting := !f.Quiet && !s.recent(f.Since, 10*patience)   // the time that a pod has for its start
+		// Only a node's direct consequences count, because a pod that waits for its claim is dated from its start.
+		blamesNode := root.Resource == nodes && f.Parent == root
+		lasting := !f.Quiet && !s.recent(f.Since, 10*patience) // the time that a pod has for its start
 		if lasting && (blamesNode || blamesOtherNamespace(f)) {
 			root.Quiet = false
 		}
