@@ -216,7 +216,7 @@ func TestGRPCRefusalAdmitsNobody(t *testing.T) {
 }
 
 // Like Authelia's /api/verify, the server falls back on X-Forwarded-Host, and its rules exempt its own host.
-func TestAuthServerBehindTheIngressJudgesTheOriginalURL(t *testing.T) {
+func TestAuthServerBehindTheIngressChecksTheOriginalURL(t *testing.T) {
 	b := newBed(t)
 	asked := make(chan http.Header, 1)
 	server := b.backend("auth", b.endpoint(func(w http.ResponseWriter, r *http.Request) {

@@ -39,8 +39,8 @@ func ValidateEphemeralUpdate(p, old *corev1.Pod) field.ErrorList {
 		case !ok:
 			errs = append(errs, field.Forbidden(path, fmt.Sprintf("existing ephemeral containers %q may not be removed\n", was.Name)))
 		case !equality.Semantic.DeepEqual(was, is):
-			errs = append(errs,
-				field.Forbidden(path, fmt.Sprintf("existing ephemeral containers %q may not be changed\n%v", was.Name, difference(was, is))))
+			message := fmt.Sprintf("existing ephemeral containers %q may not be changed\n%v", was.Name, difference(was, is))
+			errs = append(errs, field.Forbidden(path, message))
 		}
 	}
 	return errs
