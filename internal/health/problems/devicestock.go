@@ -25,8 +25,11 @@ const maxSelectorCost = 10 * resourcev1.CELSelectorExpressionMaxCost
 // minSelectorCost stands for the preparation of a device, which CEL does not count.
 const minSelectorCost = 100
 
-// compileCostPerUnit converts expression.CompileCost to CEL's units of cost.
-const compileCostPerUnit = 4
+// These convert expression.SelectorSteps to CEL's units of cost.
+const (
+	compilationCostPerStep = 500
+	evaluationCostPerStep  = 10
+)
 
 // deviceIndex has the cluster's devices.
 type deviceIndex struct {
@@ -145,8 +148,9 @@ func (x *deviceIndex) survey(request resourcev1.DeviceSubRequest, admin bool) wa
 		if class == nil {
 			return wantedDevices{DeviceSubRequest: request, noClass: true}
 		}
-		if x.cost <= maxSelectorCost { // even the estimate takes time
-			x.cost += expression.CompileCost(request.Selectors) / compileCostPerUnit
+		steps, ok := x.stepsOf(request.Selectors)
+		if !ok {
+			return wantedDevices{DeviceSubRequest: request, unknown: true}
 		}
 		byNode := map[string]*deviceCount{}
 		for _, slice := range x.slices {
@@ -159,6 +163,7 @@ func (x *deviceIndex) survey(request resourcev1.DeviceSubRequest, admin bool) wa
 			byNode[node] = count
 			for i := range slice.Spec.Devices {
 				d := &slice.Spec.Devices[i]
+				x.cost += steps * evaluationCostPerStep
 				ofClass, classErr := x.evaluate(class.Spec.Selectors, slice, d)
 				selected, err := x.evaluate(request.Selectors, slice, d)
 				switch {
@@ -179,6 +184,23 @@ func (x *deviceIndex) survey(request resourcev1.DeviceSubRequest, admin bool) wa
 		}
 		return wantedDevices{DeviceSubRequest: request, byNode: byNode}
 	})
+}
+
+// stepsOf returns the steps of a request's selectors, and adds the cost of compiling them to the index. It returns false if a
+// selector is invalid, or the search has used up its cost.
+func (x *deviceIndex) stepsOf(all []resourcev1.DeviceSelector) (sum uint64, ok bool) {
+	for _, selector := range all {
+		if x.cost > maxSelectorCost || selector.CEL == nil {
+			return 0, false
+		}
+		steps, err := expression.SelectorSteps(selector.CEL.Expression)
+		if err != nil {
+			return 0, false
+		}
+		sum += uint64(steps)
+		x.cost += uint64(steps) * compilationCostPerStep
+	}
+	return sum, true
 }
 
 var errNotEvaluated = errors.New("the selector is invalid, or the search has used up its cost")

@@ -298,13 +298,14 @@ func TestCompilingSelectorsDelaysNoSearch(t *testing.T) {
 		slices:  []*resourcev1.ResourceSlice{{Spec: resourcev1.ResourceSliceSpec{Devices: []resourcev1.Device{{Name: "d"}}}}},
 	}
 	var unknown []bool
-	for i := range 3 {
-		text := fmt.Sprint("[", strings.Repeat("1,", 2800), i, "].size() > 0") // its evaluation costs next to nothing
+	for i := range 5 {
+		text := fmt.Sprint("[", strings.Repeat("1,", 4000), i, "].size() > 0") // its evaluation costs next to nothing
 		selectors := []resourcev1.DeviceSelector{{CEL: &resourcev1.CELDeviceSelector{Expression: text}}}
 		unknown = append(unknown, x.survey(resourcev1.DeviceSubRequest{DeviceClassName: "gpu", Selectors: selectors}, false).unknown)
 	}
-	if want := []bool{false, false, true}; !slices.Equal(unknown, want) {
-		t.Errorf("of three requests with long selectors, the search has skipped %v, want %v", unknown, want)
+	want := []bool{false, false, false, false, true}
+	if !slices.Equal(unknown, want) {
+		t.Errorf("of five requests with long selectors, the search has skipped %v, want %v", unknown, want)
 	}
 }
 

@@ -3,6 +3,7 @@ package resource
 import (
 	"context"
 	"encoding/json"
+	"iter"
 	"slices"
 	"strings"
 
@@ -41,9 +42,6 @@ func validateClass(c *resourcev1.DeviceClass) field.ErrorList {
 	}
 	malformed := validateSelectors(c.Spec.Selectors, at.Child("selectors"))
 	if len(malformed) == 0 {
-		malformed = checkCompileCost(c.Spec.Selectors, at.Child("selectors"))
-	}
-	if len(malformed) == 0 {
 		malformed = compileSelectors(c.Spec.Selectors, at.Child("selectors"))
 	}
 	errs = append(errs, malformed...)
@@ -68,16 +66,7 @@ func validateSelectors(all []resourcev1.DeviceSelector, at *field.Path) (errs fi
 	return errs
 }
 
-// checkCompileCost refuses the selectors of an object if compiling them could exhaust the server.
-func checkCompileCost(all []resourcev1.DeviceSelector, at *field.Path) field.ErrorList {
-	if expression.CompileCost(all) <= expression.MaxCompileCost {
-		return nil
-	}
-	const advice = "use shorter expressions, with fewer macros and simpler regular expressions"
-	return field.ErrorList{field.Forbidden(at, "the selectors are too complex to compile: "+advice)}
-}
-
-// compileSelectors checks the expressions of selectors that validateSelectors and checkCompileCost have accepted.
+// compileSelectors checks the expressions of selectors that validateSelectors has accepted.
 func compileSelectors(all []resourcev1.DeviceSelector, at *field.Path) (errs field.ErrorList) {
 	for i, s := range all {
 		at := at.Index(i).Child("cel", "expression")
@@ -96,31 +85,50 @@ func compileClaim(s *resourcev1.ResourceClaimSpec, at *field.Path) (errs field.E
 	if len(validateClaim(s, at)) > 0 {
 		return nil
 	}
-	if costly := checkCompileCost(selectorsOf(s), at.Child("devices", "requests")); len(costly) > 0 {
-		return costly
+	requestsAt := at.Child("devices", "requests")
+	if costly := checkSteps(s, requestsAt); costly != nil {
+		return field.ErrorList{costly}
 	}
-	for i, r := range s.Devices.Requests {
-		at := at.Child("devices", "requests").Index(i)
-		if r.Exactly != nil {
-			errs = append(errs, compileSelectors(r.Exactly.Selectors, at.Child("exactly", "selectors"))...)
-		}
-		for j, sub := range r.FirstAvailable {
-			errs = append(errs, compileSelectors(sub.Selectors, at.Child("firstAvailable").Index(j).Child("selectors"))...)
-		}
+	for at, selectors := range selectorsOf(s, requestsAt) {
+		errs = append(errs, compileSelectors(selectors, at)...)
 	}
 	return errs
 }
 
-func selectorsOf(s *resourcev1.ResourceClaimSpec) (all []resourcev1.DeviceSelector) {
-	for _, r := range s.Devices.Requests {
-		if r.Exactly != nil {
-			all = append(all, r.Exactly.Selectors...)
-		}
-		for _, sub := range r.FirstAvailable {
-			all = append(all, sub.Selectors...)
+// checkSteps refuses the selectors of a claim if compiling or evaluating them could exhaust the server.
+func checkSteps(s *resourcev1.ResourceClaimSpec, requestsAt *field.Path) *field.Error {
+	sum := 0
+	for at, selectors := range selectorsOf(s, requestsAt) {
+		for i, selector := range selectors {
+			at := at.Index(i).Child("cel", "expression")
+			steps, err := expression.SelectorSteps(selector.CEL.Expression)
+			if err != nil {
+				return field.Invalid(at, selector.CEL.Expression, err.Error())
+			}
+			sum += steps
+			if sum > expression.MaxSelectorSteps {
+				return field.Forbidden(at, "too complex, exceeds cost limit")
+			}
 		}
 	}
-	return all
+	return nil
+}
+
+// selectorsOf yields each list of selectors in a claim, with its path.
+func selectorsOf(s *resourcev1.ResourceClaimSpec, requestsAt *field.Path) iter.Seq2[*field.Path, []resourcev1.DeviceSelector] {
+	return func(yield func(*field.Path, []resourcev1.DeviceSelector) bool) {
+		for i, r := range s.Devices.Requests {
+			at := requestsAt.Index(i)
+			if r.Exactly != nil && !yield(at.Child("exactly", "selectors"), r.Exactly.Selectors) {
+				return
+			}
+			for j, sub := range r.FirstAvailable {
+				if !yield(at.Child("firstAvailable").Index(j).Child("selectors"), sub.Selectors) {
+					return
+				}
+			}
+		}
+	}
 }
 
 func validateConfiguration(c *resourcev1.DeviceConfiguration, at *field.Path) field.ErrorList {

@@ -2,7 +2,6 @@ package resource
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -10,78 +9,92 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
-// The costly expressions are small enough to do no harm if they are compiled.
-func TestCostlySelectorsAreNotCompiled(t *testing.T) {
-	const (
-		usual = `device.attributes["gpu.example.com"].model == "a" && device.capacity["example.com"].memory.isGreaterThan(quantity("1Gi"))`
-		bound = `cel.bind(g, device.attributes["gpu.example.com"], cel.bind(n, g.cores, cel.bind(m, g.model,
-			g.vendor == "v" && g.ecc && n > 1 && n < 9 && n != 5 && (m == "a" || m == "b" || ["c", "d"].exists(x, x == m)))))`
-		loop     = `["a", "b"].exists(x, x == device.driver || x == device.attributes["a"].b) && `
-		optional = `device.attributes["a"].?b.optMap(x, x == 1).orValue(false)`
-	)
-	nested := func(n int) string { return strings.Repeat("[", n) + strings.Repeat("]", n) + ".size() > 0" }
-	// Each lookup makes the type of one key that of its value.
-	lookups := "cel.bind(v, " + strings.Repeat("{[][0]: ", 10) + "1" + strings.Repeat("}", 10) + ", v"
-	for i := range 10 {
-		lookups += "[v" + strings.Repeat(".a", i+1) + "]"
+// claimErrors validates a claim that has a selector in several requests.
+func claimErrors(text string, requests int) field.ErrorList {
+	var claim resourcev1.ResourceClaimSpec
+	for i := range requests {
+		claim.Devices.Requests = append(claim.Devices.Requests, resourcev1.DeviceRequest{
+			Name: fmt.Sprint("r", i),
+			Exactly: &resourcev1.ExactDeviceRequest{
+				DeviceClassName: "gpu",
+				AllocationMode:  resourcev1.DeviceAllocationModeAll,
+				Selectors:       []resourcev1.DeviceSelector{{CEL: &resourcev1.CELDeviceSelector{Expression: text}}},
+			},
+		})
 	}
-	lookups += " == 1)"
-	// Each comparison replaces the type of a by one that has the former type twice.
-	comparisons := func(a string) string {
-		return "cel.bind(a, " + a + ", cel.bind(v, {a: a}, [a == int" + strings.Repeat(", a == type(v)", 6) + "][0]))"
-	}
-	models := `cel.bind(m, device.attributes["a"].?b.orValue(""), ` + strings.Repeat(`m == "a" || `, 50) + "false)"
-	repeated := `"(` + strings.Repeat("a", 100) + `){1000}"`
+	at := field.NewPath("spec")
+	return append(validateClaim(&claim, at), compileClaim(&claim, at)...)
+}
+
+func TestUsualSelectorsAreAccepted(t *testing.T) {
+	const loop = `["a", "b"].exists(x, x == device.driver || x == device.attributes["a"].b) && `
 	tests := []struct {
 		name, expression string
-		count            int
-		refused          bool
+		requests         int
 	}{
-		{"many usual selectors", usual, 32, false},
-		{"several variables", bound, 4, false},
-		{"several loops", strings.Repeat(loop, 20) + optional, 4, false},
-		{"a long list", `device.driver in [` + strings.Repeat(`"gpu.example.com", `, 500) + `""]`, 4, false},
-		{"a variable with many uses", models, 4, false},
-		{"usual patterns", `device.attributes["a"].pci.matches("(?i)^[0-9a-f]{4}:[0-9a-f]{2}:[0-9a-f]{2}[.][0-7]$")`, 32, false},
-		{"lookups that double a type", lookups, 1, true},
-		{"comparisons that double a type", comparisons("[][0]"), 1, true},
-		{"the same with a dynamic value", comparisons("dyn(1).value()"), 1, true},
-		{"the same with null", comparisons(`null["a"]`), 1, true},
-		{"the same with a qualified function", comparisons(".optional.none()"), 1, true},
-		{"a pattern with a long program", `"".matches(` + repeated + `)`, 1, true},
-		{"a converted pattern", `"".find(string(b` + repeated + `)) == ""`, 1, true},
-		{"a pattern that is slow to parse", `"".matches(r"(?i)` + strings.Repeat(`[B-\x{1E942}]`, 20) + `")`, 1, true},
-		{"a type that doubles", "[1]" + strings.Repeat(".map(x, {x: x})", 12) + ".size() > 0", 1, true},
-		{"a type that deepens", "[1]" + strings.Repeat(".map(x, [[[[[[[[[[[[[[[[[[[[x]]]]]]]]]]]]]]]]]]]])", 20) + ".size() > 0", 1, true},
-		{"a macro that doubles", "optional.of(true)" + strings.Repeat(".optMap(x, x)", 12) + ".value()", 1, true},
-		{"the sum of the selectors", nested(150), 32, true},
+		{"comparisons", `device.attributes["a"].model == "a" && device.capacity["a"].memory.isGreaterThan(quantity("1Gi"))`, 32},
+		{"versions", `device.attributes["a"].version.compareTo(semver("1.2.0")) >= 0 && device.attributes["a"].version.major() < 3`, 32},
+		{"optional attributes", `has(device.attributes["a"].b) && "c" in device.attributes["a"] && device.attributes["a"].?d.orValue(true)`, 32},
+		{"patterns", `device.attributes["a"].pci.lowerAscii().matches("(?i)^[0-9a-f]{4}:[0-9a-f]{2}:[0-9a-f]{2}[.][0-7]$")`, 32},
+		{"variables", `cel.bind(g, device.attributes["a"], cel.bind(n, g.cores, g.ecc && n > 1 && ["c", "d"].exists(x, x == g.model)))`, 32},
+		{"a variable with a default", `cel.bind(m, device.attributes["a"].?b.orValue(""), ` + strings.Repeat(`m == "a" || `, 50) + "false)", 4},
+		{"several loops", strings.Repeat(loop, 20) + "true", 4},
+		{"a loop over all attributes", `device.attributes.exists(d, device.attributes[d].exists(name, name == "ecc"))`, 1},
+		{"a long list", `device.driver in [` + strings.Repeat(`"gpu.example.com", `, 500) + `""]`, 4},
 	}
 	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			selector := resourcev1.DeviceSelector{CEL: &resourcev1.CELDeviceSelector{Expression: tt.expression}}
-			selectors := slices.Repeat([]resourcev1.DeviceSelector{selector}, tt.count)
-			var claim resourcev1.ResourceClaimSpec
-			for i := range selectors {
-				claim.Devices.Requests = append(claim.Devices.Requests, resourcev1.DeviceRequest{
-					Name: fmt.Sprint("r", i),
-					Exactly: &resourcev1.ExactDeviceRequest{
-						DeviceClassName: "gpu",
-						AllocationMode:  resourcev1.DeviceAllocationModeAll,
-						Selectors:       selectors[i : i+1],
-					},
-				})
-			}
-			at := field.NewPath("spec")
-			results := map[string]field.ErrorList{
-				"claim": append(validateClaim(&claim, at), compileClaim(&claim, at)...),
-				"class": validateClass(&resourcev1.DeviceClass{Spec: resourcev1.DeviceClassSpec{Selectors: selectors}}),
-			}
-			for kind, errs := range results {
-				refused := strings.Contains(fmt.Sprint(errs), "too complex to compile")
-				if refused != tt.refused || refused != (len(errs) > 0) {
-					t.Errorf("the %s has the errors %.300v, want a refusal: %v", kind, errs, tt.refused)
-				}
-			}
-		})
+		if errs := claimErrors(tt.expression, tt.requests); len(errs) > 0 {
+			t.Errorf("%s: %.300v", tt.name, errs)
+		}
+	}
+}
+
+// The expressions are small enough to do no harm if they are compiled.
+func TestCostlySelectorsAreNotCompiled(t *testing.T) {
+	const tooComplex = "too complex"
+	tests := []struct {
+		name, expression string
+		requests         int
+		want             string
+	}{
+		{"a list that doubles", `cel.bind(a, device.driver, [a, a] == [a, a])`, 1, "a list in a claim's selector must"},
+		{"a string that doubles", `cel.bind(a, device.driver, a + a == "")`, 1, "cannot use +"},
+		{"a string that is squared", `device.driver.replace("", device.driver) == ""`, 1, "cannot use replace"},
+		{"a format with a precision", `"%.9999f".format([1.0]) == ""`, 1, "cannot use format"},
+		{"a range", `lists.range(9999).size() > 0`, 1, "cannot use range"},
+		{"a long string", `device.driver == "` + strings.Repeat("a", 257) + `"`, 1, "at most 256 bytes"},
+		{"long bytes", `device.driver == string(b"` + strings.Repeat("a", 257) + `")`, 1, "at most 256 bytes"},
+		{"a huge quantity", `quantity("1e99999").isLessThan(quantity("1"))`, 1, "the exponent of a quantity"},
+		{"a computed quantity", `quantity(" 1e99999".trim()).isLessThan(quantity("1"))`, 1, "must be a literal"},
+		{"a map", `{1: 1}.size() > 0`, 1, "cannot build maps"},
+		{"a type that doubles", `[1].map(x, {x: x}).size() > 0`, 1, "cannot use map"},
+		{"a macro that doubles", `device.attributes["a"].?b.optMap(x, x).value()`, 1, "cannot use optMap"},
+		{"a variable of an unknown type", `cel.bind(a, dyn(1).value(), a == 1)`, 1, "cel.bind can name only"},
+		{"a type's name as a variable", `cel.bind(a, list, a == a)`, 1, "cel.bind can name only"},
+		{"an index of an attribute", `cel.bind(a, device.attributes["a"].b["c"], a == 1)`, 1, "cel.bind can name only"},
+		{"null as a default", `cel.bind(a, device.attributes["a"].?b.orValue(null), a == 1)`, 1, "cel.bind can name only"},
+		{"another device", `cel.bind(device, device.attributes["a"].b, true)`, 1, "other than device"},
+		{"a loop over an empty list", `[].all(a, a == 1)`, 1, "one or more"},
+		{"a loop over a computed list", `(true ? [1] : [2]).all(a, a == 1)`, 1, "can loop only"},
+		{"nested loops", strings.Repeat(`[1, 2, 3, 4, 5, 6].all(a, `, 5) + "true)))))", 1, tooComplex},
+		{"a pattern with a long program", `"".matches("(` + strings.Repeat("a", 100) + `){1000}")`, 1, tooComplex},
+		{"a pattern that is slow to parse", `"".matches(r"(?i)` + strings.Repeat(`[B-\x{1E942}]`, 10) + `")`, 1, tooComplex},
+		{"a computed pattern", `"".matches(string(b"a"))`, 1, "must be a literal"},
+		{"the sum of the selectors", `1 in [` + strings.Repeat("1,", 400) + `1]`, 32, tooComplex},
+		{"a syntax error", `device.attributes["a"].?b.optMap(x, x))`, 1, "compilation failed: ERROR"},
+	}
+	for _, tt := range tests {
+		errs := claimErrors(tt.expression, tt.requests)
+		if len(errs) != 1 || !strings.Contains(errs[0].Detail, tt.want) {
+			t.Errorf("%s: the errors are %.400v, want one with %q", tt.name, errs, tt.want)
+		}
+	}
+}
+
+func TestClassMayUseAllOfCEL(t *testing.T) {
+	const text = `device.attributes["a"].?b.optMap(x, [x, x] == [1, 1]).orValue(device.driver + "x" == "ax")`
+	selectors := []resourcev1.DeviceSelector{{CEL: &resourcev1.CELDeviceSelector{Expression: text}}}
+	if errs := validateClass(&resourcev1.DeviceClass{Spec: resourcev1.DeviceClassSpec{Selectors: selectors}}); len(errs) > 0 {
+		t.Error(errs)
 	}
 }

@@ -1,0 +1,263 @@
+package expression
+
+import (
+	"errors"
+	"fmt"
+	"regexp/syntax"
+	"slices"
+	"strings"
+	"sync"
+
+	celgo "github.com/google/cel-go/cel"
+	"github.com/google/cel-go/common/ast"
+	"github.com/google/cel-go/common/operators"
+	"github.com/google/cel-go/common/types"
+	resourcev1 "k8s.io/api/resource/v1"
+	dracel "k8s.io/dynamic-resource-allocation/cel"
+
+	"github.com/wherry-project/wherry/internal/base/quantities"
+	"github.com/wherry-project/wherry/internal/base/regexpcost"
+)
+
+// MaxSelectorSteps limits the SelectorSteps of one claim's selectors. So many steps take about a second to compile, and some
+// milliseconds to evaluate for one device.
+const MaxSelectorSteps = 10_000
+
+const (
+	// stepsPerSelector and bytesPerStep stand for the work of parsing.
+	stepsPerSelector = 10
+	bytesPerStep     = 16
+	// maxLiteral limits a string, in bytes. No allowed function makes a string longer, so this also limits the time of a step.
+	maxLiteral = 256
+)
+
+// simpleFunctions are the functions and operators whose time and result do not outgrow their arguments.
+var simpleFunctions = []string{
+	operators.LogicalAnd, operators.LogicalOr, operators.LogicalNot, operators.Conditional, operators.In,
+	operators.Equals, operators.NotEquals, operators.Less, operators.LessEquals, operators.Greater, operators.GreaterEquals,
+	operators.Negate, operators.Subtract, operators.Multiply, operators.Divide, operators.Modulo,
+	operators.Index, operators.OptIndex, operators.OptSelect, "has", "hasValue", "value", "or", "orValue",
+	"size", "contains", "startsWith", "endsWith", "lowerAscii", "upperAscii", "trim", "substring", "indexOf",
+	"bool", "int", "uint", "double", "string", "type", "dyn",
+	"compareTo", "isGreaterThan", "isLessThan", "sign", "isInteger", "asInteger", "asApproximateFloat",
+	"semver", "isSemver", "major", "minor", "patch",
+}
+
+// selectorParser leaves macros as calls, because their expansion can double the size of an expression.
+var selectorParser = sync.OnceValues(func() (*celgo.Env, error) {
+	return dracel.GetCompiler(deviceFeatures).CompileCELExpression("true", dracel.Options{}).Environment.Extend(celgo.ClearMacros())
+})
+
+// SelectorSteps returns an upper bound of the steps that a claim's selector takes for one device, or some number above
+// MaxSelectorSteps. The error names a syntax error, or a part of CEL that only a DeviceClass may use.
+//
+// Tenants write these selectors, and neither compiling nor a single function call can be cancelled. In all of CEL, the time and memory
+// of both can double with every few bytes. So a claim may use only a subset in which no value and no type can grow.
+func SelectorSteps(text string) (int, error) {
+	parser, err := selectorParser()
+	if err != nil {
+		return 0, fmt.Errorf("create the parser: %w", err)
+	}
+	parsed, issues := parser.Parse(text)
+	if issues.Err() != nil {
+		return 0, fmt.Errorf("compilation failed: %w", issues.Err())
+	}
+	steps, err := scope{"device"}.steps(parsed.NativeRep().Expr())
+	if err != nil {
+		return 0, fmt.Errorf("%w; simplify the selector, or ask an administrator to put it into a DeviceClass", err)
+	}
+	return stepsPerSelector + len(text)/bytesPerStep + steps, nil
+}
+
+// scope has the names of the variables that an expression can use.
+type scope []string
+
+func (s scope) steps(e ast.Expr) (int, error) {
+	switch e.Kind() {
+	case ast.IdentKind:
+		return 1, nil
+	case ast.LiteralKind:
+		if text, _ := stringLiteral(e); len(text) > maxLiteral {
+			return 0, fmt.Errorf("a string in a claim's selector may have at most %d bytes", maxLiteral)
+		}
+		return 1, nil
+	case ast.SelectKind:
+		return s.sum(e.AsSelect().Operand())
+	case ast.ListKind:
+		if !isConstantList(e) {
+			return 0, errors.New("a list in a claim's selector must have one or more strings, numbers or booleans, and nothing else")
+		}
+		return s.sum(e.AsList().Elements()...)
+	case ast.CallKind:
+		return s.callSteps(e.AsCall())
+	default:
+		return 0, errors.New("a claim's selector cannot build maps or objects")
+	}
+}
+
+// sum returns the steps of an operation with its operands.
+func (s scope) sum(operands ...ast.Expr) (int, error) {
+	sum := 1
+	for _, e := range operands {
+		steps, err := s.steps(e)
+		if err != nil {
+			return 0, err
+		}
+		sum += steps
+	}
+	return min(sum, MaxSelectorSteps+1), nil
+}
+
+func (s scope) callSteps(c ast.CallExpr) (int, error) {
+	operands := c.Args()
+	if c.IsMemberFunction() {
+		operands = slices.Concat([]ast.Expr{c.Target()}, operands)
+	}
+	name := c.FunctionName()
+	switch {
+	case slices.Contains(simpleFunctions, name):
+		return s.sum(operands...)
+	case name == "quantity" && len(operands) == 1:
+		return quantitySteps(operands[0])
+	case name == "matches" && len(operands) == 2:
+		return s.matchSteps(operands[0], operands[1])
+	case name == "bind" && len(operands) == 4: // cel.bind(name, value, body)
+		return s.bindSteps(operands[1], operands[2], operands[3])
+	case slices.Contains([]string{"all", "exists", "exists_one", "existsOne"}, name) && len(operands) >= 3: // items.all(names…, body)
+		last := len(operands) - 1
+		return s.loopSteps(operands[0], operands[1:last], operands[last])
+	default:
+		return 0, fmt.Errorf("a claim's selector cannot use %s", strings.Trim(name, "_"))
+	}
+}
+
+// quantitySteps needs a literal, because the time of a comparison grows with a quantity's exponent.
+func quantitySteps(argument ast.Expr) (int, error) {
+	text, ok := stringLiteral(argument)
+	if !ok || len(text) > maxLiteral {
+		return 0, errors.New(`in a claim's selector, the argument of quantity must be a literal, such as "1Gi"`)
+	}
+	if _, err := quantities.Parse(text); errors.Is(err, quantities.ErrExponent) {
+		return 0, err
+	}
+	return 1 + len(text), nil
+}
+
+func (s scope) matchSteps(subject, pattern ast.Expr) (int, error) {
+	text, ok := stringLiteral(pattern)
+	if !ok {
+		return 0, errors.New("in a claim's selector, the pattern of matches must be a literal")
+	}
+	steps, err := s.sum(subject, pattern)
+	if err != nil {
+		return 0, err
+	}
+	steps += regexpcost.Parsing(text)
+	if steps > MaxSelectorSteps {
+		return MaxSelectorSteps + 1, nil
+	}
+	parsed, err := syntax.Parse(text, syntax.Perl)
+	if err != nil {
+		return steps, nil // the compiler reports the error
+	}
+	return min(steps+regexpcost.Program(parsed), MaxSelectorSteps+1), nil
+}
+
+func (s scope) bindSteps(name, value, body ast.Expr) (int, error) {
+	if !s.isPath(value) {
+		return 0, errors.New("in a claim's selector, cel.bind can name only attributes and capacities of the device")
+	}
+	return s.bodySteps(value, []ast.Expr{name}, body, 1)
+}
+
+func (s scope) loopSteps(items ast.Expr, names []ast.Expr, body ast.Expr) (int, error) {
+	switch {
+	case items.Kind() == ast.ListKind:
+		return s.bodySteps(items, names, body, items.AsList().Size())
+	case s.isPath(items):
+		return s.bodySteps(items, names, body, resourcev1.ResourceSliceMaxAttributesAndCapacitiesPerDevice)
+	default:
+		return 0, errors.New("a claim's selector can loop only over a list of literals, or over attributes and capacities of the device")
+	}
+}
+
+// bodySteps returns the steps of a macro that takes its variables from a value, and evaluates its body several times.
+func (s scope) bodySteps(value ast.Expr, names []ast.Expr, body ast.Expr, times int) (int, error) {
+	steps, err := s.sum(value)
+	if err != nil {
+		return 0, err
+	}
+	inner := slices.Clone(s)
+	for _, name := range names {
+		if name.Kind() != ast.IdentKind || strings.TrimPrefix(name.AsIdent(), ".") == "device" {
+			return 0, errors.New("a variable in a claim's selector needs a simple name other than device")
+		}
+		inner = append(inner, name.AsIdent())
+	}
+	each, err := inner.sum(body)
+	if err != nil {
+		return 0, err
+	}
+	return min(steps+times*each, MaxSelectorSteps+1), nil
+}
+
+// isPath reports whether an expression only selects a part of the device or of a variable. The type checker knows the whole type of
+// such a part. It infers other types from a variable's uses, each of which can double the type.
+func (s scope) isPath(e ast.Expr) bool {
+	switch e.Kind() {
+	case ast.IdentKind:
+		return slices.Contains(s, e.AsIdent())
+	case ast.SelectKind:
+		return s.isPath(e.AsSelect().Operand())
+	case ast.CallKind:
+		return s.isPathCall(e.AsCall())
+	default:
+		return false
+	}
+}
+
+func (s scope) isPathCall(c ast.CallExpr) bool {
+	switch c.FunctionName() {
+	case operators.OptSelect:
+		return s.isPath(c.Args()[0])
+	case operators.Index, operators.OptIndex:
+		return isMapOfDevice(c.Args()[0])
+	case "orValue":
+		return c.IsMemberFunction() && s.isPath(c.Target()) && len(c.Args()) == 1 && isScalar(c.Args()[0])
+	default:
+		return false
+	}
+}
+
+// isMapOfDevice reports whether an expression is device.attributes or device.capacity.
+func isMapOfDevice(e ast.Expr) bool {
+	if e.Kind() != ast.SelectKind {
+		return false
+	}
+	operand := e.AsSelect().Operand()
+	return operand.Kind() == ast.IdentKind && operand.AsIdent() == "device"
+}
+
+func isConstantList(e ast.Expr) bool {
+	elements := e.AsList().Elements()
+	return len(elements) > 0 && !slices.ContainsFunc(elements, func(e ast.Expr) bool { return !isScalar(e) })
+}
+
+func isScalar(e ast.Expr) bool {
+	return e.Kind() == ast.LiteralKind && e.AsLiteral() != types.NullValue
+}
+
+// stringLiteral returns the text of a literal with a string or bytes.
+func stringLiteral(e ast.Expr) (text string, ok bool) {
+	if e.Kind() != ast.LiteralKind {
+		return "", false
+	}
+	switch v := e.AsLiteral().(type) {
+	case types.String:
+		return string(v), true
+	case types.Bytes:
+		return string(v), true
+	default:
+		return "", false
+	}
+}
