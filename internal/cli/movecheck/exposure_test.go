@@ -75,3 +75,20 @@ func TestProtectionsThatATunnelGetsPast(t *testing.T) {
 		{"the pods are trusted proxies", ingress("a", "nginx", "/", privateNetworks) + trusted, Public, ""},
 	})
 }
+
+// On its second pass through the ingress, the request to the server loses X-Forwarded-Host and the client's address.
+func TestAuthServerBehindTheIngress(t *testing.T) {
+	portal := strings.Replace(ingress("portal", "wherry", "/", ""), "a.test", "auth.example.com", 1)
+	asking := func(url string) string { return portal + ingress("a", "wherry", "/", nginx+"auth-url: '"+url+"'") }
+	const server = "https://auth.example.com/api/authz/forward-auth"
+	const want = "default/a (a.test): its auth-url leads through the ingress"
+	expectFindings(t, []findingCase{
+		{"the host of a route", asking(server), NotChecked, want},
+		{"a port and capitals", asking("https://Auth.example.com:443"), NotChecked, want},
+		{"the request's host", asking("https://$host/oauth2/auth"), NotChecked, want},
+		{"on the class", portal + ingress("a", "own", "/", "") + ingressClass("own", "wherry.dev/ingress", nginx+"auth-url: '"+server+"'"),
+			NotChecked, want},
+		{"a Service", asking("http://authelia.auth.svc/api/authz/forward-auth"), NotChecked, ""},
+		{"a server elsewhere", asking("https://nas.example.com/?rd=https://auth.example.com/"), NotChecked, ""},
+	})
+}

@@ -45,6 +45,7 @@ func checkProtections(c *cluster, routes []*route, r *report) {
 		s.checkController(rt)
 		s.checkUnserved(rt)
 		s.checkTunnel(rt, guards)
+		s.checkAuthServer(rt)
 		s.checkPaths(rt)
 		s.checkEntryPoints(rt, guards)
 		s.listIfPublic(rt)

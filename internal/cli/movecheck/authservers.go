@@ -1,0 +1,39 @@
+package movecheck
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
+)
+
+// urlHost matches the start of a URL, with the host as its group. url.Parse refuses some variables that auth-url may have.
+var urlHost = lazyregexp.New(`://(?:[^/?@]*@)?([^/?:]+)`)
+
+// hostOf returns the host of a URL in lower case, or "".
+func hostOf(url string) string {
+	match := urlHost().FindStringSubmatch(url)
+	if match == nil {
+		return ""
+	}
+	return strings.ToLower(match[1])
+}
+
+// checkAuthServer reports a route whose authentication server is itself behind the ingress. Other proxies can be told to pass on the
+// X-Forwarded-* headers of their own requests, but ingressd replaces them.
+func (s *survey) checkAuthServer(r *route) {
+	if !r.isForeign() && slices.ContainsFunc(r.annotated("auth-url"), s.leadsToIngress) {
+		s.report.add(NotChecked, r.String(), "its auth-url leads through the ingress, so the server would see its own host and a "+
+			"private address, and may then skip authentication; name the server's Service instead, as in http://NAME.NAMESPACE.svc/PATH")
+	}
+}
+
+// leadsToIngress reports whether a URL has the request's own host, or a host that a route names.
+func (s *survey) leadsToIngress(url string) bool {
+	host := hostOf(url)
+	if host == "" {
+		return false
+	}
+	namesHost := func(r *route) bool { return len(r.hosts) > 0 && r.servesOneOf([]string{host}) }
+	return mentions(host, "$host ${host}") || slices.ContainsFunc(s.routes, namesHost)
+}
