@@ -37,3 +37,20 @@ func (s *survey) leadsToIngress(url string) bool {
 	namesHost := func(r *route) bool { return len(r.hosts) > 0 && r.servesOneOf([]string{host}) }
 	return mentions(host, "$host ${host}") || slices.ContainsFunc(s.routes, namesHost)
 }
+
+// bouncers has parts of the names of the servers that enforce CrowdSec's bans.
+const bouncers = "crowdsec bouncer"
+
+// isFilterServer reports whether a URL is that of a bouncer or of Anubis. These are asked like an authentication server, but admit
+// anybody who behaves.
+func isFilterServer(url string) bool {
+	return mentions(hostOf(url), bouncers) || strings.Contains(url, "/cmd/anubis/")
+}
+
+// serverGuard returns the guard of a proxy that asks a server about each request.
+func serverGuard(source, url string) guard {
+	if isFilterServer(url) {
+		return guard{kind: filter, source: source}
+	}
+	return guard{kind: login, source: source, server: url}
+}

@@ -92,3 +92,23 @@ func TestAuthServerBehindTheIngress(t *testing.T) {
 		{"a server elsewhere", asking("https://nas.example.com/?rd=https://auth.example.com/"), NotChecked, ""},
 	})
 }
+
+// A bouncer is asked like an authentication server, but admits anybody who behaves.
+func TestFilterServerIsNoAuthentication(t *testing.T) {
+	const bouncer = "'http://traefik-bouncer.crowdsec.svc:8080/api/v1/forwardAuth'"
+	const anubis = "'http://bots.web.svc/.within.website/x/cmd/anubis/api/check'"
+	both := func(annotation string) string {
+		return manifest("traefik.io/v1alpha1/Middleware", "bans", "forwardAuth: {address: "+bouncer+"}") +
+			manifest("traefik.io/v1alpha1/Middleware", "users", "basicAuth: {secret: users}") +
+			ingress("a", "traefik", "/", traefikRouter+"middlewares: 'default-bans@kubernetescrd,default-users@kubernetescrd', "+annotation)
+	}
+	byFilter := annotate(httpRoute("filters: [{type: ExternalAuth, externalAuth: {backendRef: {name: bouncer, port: 80}}}]"), "APP", "")
+	expectFindings(t, []findingCase{
+		{"it replaces no password", both(nginx + "auth-url: " + bouncer), Open, "has authentication by Middleware default/users"},
+		{"its middleware is a filter", both(""), Ignored, "Middleware default/bans: is a rate limit or a filter"},
+		{"so is a global server", nginxWith("global-auth-url: "+anubis, ""), Ignored, "global-auth-url"},
+		{"its route is public", ingress("a", "nginx", "/", nginx+"auth-url: "+anubis), Public, "Ingress default/a"},
+		{"also with ExternalAuth", byFilter, Public, "HTTPRoute default/app"},
+		{"a name in the query", ingress("a", "nginx", "/", nginx+"auth-url: 'http://sso.auth/?rd=crowdsec'"), Public, ""},
+	})
+}

@@ -142,7 +142,7 @@ func settingGuards(source, key, value string) []guard {
 	case mentions(name, "allowlist allow-list whitelist"):
 		return listGuards(allowList, source, value)
 	case name == "global-auth-url":
-		return []guard{{kind: login, source: source, server: value}}
+		return []guard{serverGuard(source, value)}
 	}
 	return guardsOrUnknown(source, name)
 }

@@ -161,7 +161,7 @@ func securityGuards(o *object) (list []guard) {
 
 // asksFilter reports whether the external server of a SecurityPolicy is a filter, and no login.
 func asksFilter(o *object) bool {
-	return mentions(text(o.spec(), "extAuth.*.backendRefs.name", "extAuth.*.backendRef.name"), "crowdsec bouncer")
+	return mentions(text(o.spec(), "extAuth.*.backendRefs.name", "extAuth.*.backendRef.name"), bouncers)
 }
 
 // asksMoreThanAddress reports whether a rule of a SecurityPolicy depends on headers, claims, methods or the like.

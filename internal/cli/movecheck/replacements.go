@@ -91,9 +91,15 @@ func (g guard) replacesList(former guard) bool {
 }
 
 func (r *route) hasLogin() bool {
+	servers := slices.DeleteFunc(r.annotated("auth-url"), isFilterServer)
+	if len(servers) > 0 || len(r.annotated("auth-secret")) > 0 {
+		return true
+	}
 	rules := at(r.spec(), "rules")
-	isOpen := func(rule any) bool { return !has(rule, "filters.externalAuth") }
-	return len(r.annotated("auth-url auth-secret")) > 0 || len(rules) > 0 && !slices.ContainsFunc(rules, isOpen)
+	isOpen := func(rule any) bool {
+		return !has(rule, "filters.externalAuth") || mentions(text(rule, "filters.externalAuth.backendRef.name"), bouncers)
+	}
+	return len(rules) > 0 && !slices.ContainsFunc(rules, isOpen)
 }
 
 // passesOneOf reports whether a route with auth-url would pass a client's own value of one of some headers to the application.

@@ -206,8 +206,10 @@ func middlewareGuards(o *object) (list []guard) {
 			list = append(list, guard{kind: unknown, source: o.String()})
 		case kind == "chain", isOneOf(strings.ToLower(kind), harmlessMiddlewares):
 		case kind == "forwardAuth":
-			headers := texts(config, "authResponseHeaders")
-			list = append(list, guard{kind: login, source: o.String(), server: text(config, "address"), forwards: true, headers: headers})
+			g := serverGuard(o.String(), text(config, "address"))
+			g.forwards = true
+			g.headers = texts(config, "authResponseHeaders")
+			list = append(list, g)
 		case has(config, "sourceRange"):
 			list = append(list, listGuards(allowList, o.String(), texts(config, "sourceRange")...)...)
 		case kind == "plugin": // its name says more than its options, which have keys and lists for other purposes
