@@ -103,6 +103,13 @@ func (r reach) check(address string) error {
 	return r.table.Load().checkGateways(to, r.exempt)
 }
 
+func (r reach) homeZone() string {
+	if r.table == nil {
+		return ""
+	}
+	return r.table.Load().config.Options.Zone
+}
+
 // authenticator applies a route's basic and external authentication to a request. Its checks report whether the request goes on;
 // if not, they have answered.
 type authenticator struct {

@@ -252,13 +252,16 @@ func backendCiphers() []uint16 {
 // dial connects by TCP. A restricted connection reaches neither this pod's private ports nor a cloud's metadata service.
 func dial(ctx context.Context, address string, restricted bool) (net.Conn, error) {
 	var d net.Dialer
-	if restricted {
-		allowed, _ := ctx.Value(reachKey{}).(reach)
-		d.Control = func(_, resolved string, _ syscall.RawConn) error {
-			return cmp.Or(allowed.check(resolved), checkDestination(resolved))
-		}
+	if !restricted {
+		return d.DialContext(ctx, "tcp", address)
 	}
-	return d.DialContext(ctx, "tcp", address)
+	allowed, _ := ctx.Value(reachKey{}).(reach)
+	d.Control = func(_, resolved string, _ syscall.RawConn) error {
+		return cmp.Or(allowed.check(resolved), checkDestination(resolved))
+	}
+	return dialOutsideZone(address, allowed.homeZone(), resolvConf, func(to string) (net.Conn, error) {
+		return d.DialContext(ctx, "tcp", to)
+	})
 }
 
 func checkDestination(address string) error {

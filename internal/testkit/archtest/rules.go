@@ -176,7 +176,7 @@ func Wherry() Rules {
 			"github.com/google/nftables":            "network/nft",
 			"github.com/vishvananda/netlink":        "netns network/link",
 			"github.com/godbus/dbus":                "network/firewalld",
-			"github.com/miekg/dns":                  "dns ingress/certs ingress/zone",
+			"github.com/miekg/dns":                  "dns ingress/certs ingress/proxy ingress/zone",
 			"github.com/caddyserver/certmagic":      "ingress/certs",
 			"k8s.io/apiserver/plugin":               "apiserver/oidc",
 			"github.com/hashicorp/raft":             "raftstore raftstore/raftdisk raftstore/raftnet",
