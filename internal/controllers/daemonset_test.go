@@ -159,3 +159,12 @@ func testDaemonSetRollback(t *testing.T, c *cluster) {
 		t.Errorf("the revision is %d after the rollback, want 3", r.Revision)
 	}
 }
+
+func TestDaemonSetWithoutLabels(t *testing.T) {
+	c := newCluster(t, nil)
+	c.node("n1")
+	c.make(&appsv1.DaemonSet{}, `{metadata: {name: bare, namespace: default}, spec: {
+		selector: {matchExpressions: [{key: app, operator: DoesNotExist}]},
+		template: {spec: {containers: [{name: c, image: a}]}}}}`)
+	daemonsRun(c, "bare", "a", "n1")
+}

@@ -3,6 +3,7 @@ package reconcile
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 )
 
 // atOnce bounds the concurrent calls of Each.
@@ -17,7 +18,8 @@ func WithOrder(ctx context.Context, order func(n int) []int) context.Context {
 }
 
 // Each calls write for 0 to n-1 and waits for all calls. The calls are concurrent, so that their
-// writes are batched into shared Raft log entries.
+// writes are batched into shared Raft log entries. If a call panics, Each panics on the caller's
+// goroutine, so that only the reconciliation fails and not the process.
 func Each(ctx context.Context, n int, write func(i int)) {
 	if order, ok := ctx.Value(orderKey{}).(func(int) []int); ok {
 		for _, i := range order(n) {
@@ -26,13 +28,22 @@ func Each(ctx context.Context, n int, write func(i int)) {
 		return
 	}
 	var all sync.WaitGroup
+	var panicked atomic.Pointer[any]
 	slots := make(chan struct{}, atOnce)
 	for i := range n {
 		slots <- struct{}{}
 		all.Go(func() {
 			defer func() { <-slots }()
+			defer func() {
+				if p := recover(); p != nil {
+					panicked.Store(&p)
+				}
+			}()
 			write(i)
 		})
 	}
 	all.Wait()
+	if p := panicked.Load(); p != nil {
+		panic(*p)
+	}
 }

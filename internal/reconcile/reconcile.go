@@ -111,7 +111,7 @@ func (c Controller) feed(ctx context.Context, src Source, q *queue, log *slog.Lo
 		if !wake.Sleep(ctx, pause) {
 			return nil
 		}
-		err := c.follow(ctx, src, q)
+		err := c.follow(ctx, src, q, log)
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // the end of ctx is no failure
 		}
@@ -124,7 +124,7 @@ func (c Controller) feed(ctx context.Context, src Source, q *queue, log *slog.Lo
 }
 
 // follow lists all inputs once and then watches them until the watch fails.
-func (c Controller) follow(ctx context.Context, src Source, q *queue) error {
+func (c Controller) follow(ctx context.Context, src Source, q *queue, log *slog.Logger) error {
 	snap, err := src.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {
 		return err
@@ -134,7 +134,7 @@ func (c Controller) follow(ctx context.Context, src Source, q *queue) error {
 	add := func(in Input, resource string) {
 		inputs[resource] = append(inputs[resource], in)
 		for r := range snap.Scan(resource, "", api.Key{}) {
-			q.addAll(in.keys(store.Event{Revision: r.Revision, New: r}, snap))
+			q.addAll(in.keys(store.Event{Revision: r.Revision, New: r}, snap, log))
 		}
 	}
 	for _, in := range c.Inputs {
@@ -176,7 +176,7 @@ func (c Controller) follow(ctx context.Context, src Source, q *queue) error {
 		}
 		for _, e := range events {
 			for _, in := range inputs[e.Key().Resource] {
-				q.addAll(in.keys(e, snap))
+				q.addAll(in.keys(e, snap, log))
 			}
 		}
 	}
@@ -197,7 +197,13 @@ func next(ctx context.Context, w *store.Watch, catalog api.Catalog, kinds *api.K
 	return events, err
 }
 
-func (in Input) keys(e store.Event, s *store.Snapshot) []Key {
+// keys returns no keys if in.Keys panics. The object is stored, so it would otherwise end the process at each start.
+func (in Input) keys(e store.Event, s *store.Snapshot, log *slog.Logger) []Key {
+	defer func() {
+		if p := recover(); p != nil {
+			log.Error("map a change to keys panicked", "object", e.Key(), "panic", fmt.Sprint(p))
+		}
+	}()
 	if in.Keys == nil {
 		k := e.Key()
 		return []Key{{k.Namespace, k.Name}}

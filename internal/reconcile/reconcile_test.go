@@ -291,3 +291,40 @@ func TestLongDelaysAreRecomputed(t *testing.T) {
 		}
 	})
 }
+
+func TestPanicOfEachReachesTheCaller(t *testing.T) {
+	var calls atomic.Int32
+	defer func() {
+		if p := recover(); p != "bug" || calls.Load() != 3 {
+			t.Errorf("recovered %v after %d calls, want bug after 3 calls", p, calls.Load())
+		}
+	}()
+	Each(t.Context(), 3, func(i int) {
+		calls.Add(1)
+		if i == 1 {
+			panic("bug")
+		}
+	})
+}
+
+func TestPanicOfKeysSkipsOnlyItsObject(t *testing.T) {
+	st := newStore()
+	put(t, st, "things", "bad")
+	put(t, st, "things", "good")
+	keys := func(e store.Event, _ *store.Snapshot) []Key {
+		if e.New.Name == "bad" {
+			panic("bug")
+		}
+		return []Key{KeyOf(e.New)}
+	}
+	reconciled := make(chan Key, 1)
+	stop := run(t, Controller{Name: "t", Inputs: []Input{{Resource: "things", Keys: keys}},
+		Reconcile: func(_ context.Context, _ *store.Snapshot, key Key) (time.Duration, error) {
+			reconciled <- key
+			return 0, nil
+		}}, st)
+	defer stop()
+	if key := <-reconciled; key.Name != "good" {
+		t.Errorf("reconciled %v, want good", key)
+	}
+}

@@ -58,7 +58,7 @@ func tolerations(template *corev1.PodSpec) []corev1.Toleration {
 
 // podFor completes a new pod, so that the scheduler binds it to the node.
 func podFor(p *corev1.Pod, hash, node string) *corev1.Pod {
-	p.Labels[hashLabel] = hash
+	metav1.SetMetaDataLabel(&p.ObjectMeta, hashLabel, hash)
 	p.Spec.Tolerations = tolerations(&p.Spec)
 	api.SetDefault(&p.Spec.Affinity, corev1.Affinity{})
 	api.SetDefault(&p.Spec.Affinity.NodeAffinity, corev1.NodeAffinity{})
