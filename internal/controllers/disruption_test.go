@@ -117,3 +117,20 @@ func TestDisruptionBudget(t *testing.T) {
 		return nil
 	})
 }
+
+func TestBudgetOfDeploymentThatOwnsItself(t *testing.T) {
+	c := newCluster(t, nil)
+	c.make(&appsv1.Deployment{}, fmt.Sprintf(deployed, 3))
+	change(c, "deployments.apps", "default", "web", func(d *appsv1.Deployment) {
+		d.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(d, appsv1.SchemeGroupVersion.WithKind("Deployment"))}
+	})
+	c.make(&policyv1.PodDisruptionBudget{}, `{metadata: {name: web, namespace: default},
+		spec: {maxUnavailable: 1, selector: {matchLabels: {app: web}}}}`)
+	testkit.Eventually(t, patience, func() error {
+		b, err := get[*policyv1.PodDisruptionBudget](c, "poddisruptionbudgets.policy", "default", "web")
+		if err == nil && b.Status.ExpectedPods != 3 {
+			err = fmt.Errorf("the status is %+v, want 3 expected pods", b.Status)
+		}
+		return err
+	})
+}

@@ -129,8 +129,10 @@ func unknown(s policyv1.PodDisruptionBudgetStatus, why error, now time.Time) pol
 // scaleOf returns the scale of a pod's controller, or nil if there is no scale. Pods of a Deployment
 // use the scale of the Deployment, not of the ReplicaSet.
 func scaleOf(ctx context.Context, s *store.Snapshot, p *corev1.Pod) (*scale, error) {
+	const maxDepth = 2 // the pod's controller and its Deployment; users can also write a cycle of owners
 	var found *scale
-	for ref := metav1.GetControllerOf(p); ref != nil; {
+	ref := metav1.GetControllerOf(p)
+	for depth := 0; ref != nil && depth < maxDepth; depth++ {
 		k, ok := s.Codec().Kinds().ByGVK(schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind))
 		if !ok || k.Scale == nil {
 			break
