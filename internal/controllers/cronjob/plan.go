@@ -96,7 +96,8 @@ func (p *planner) observe() {
 	for _, j := range p.jobs {
 		exists[j.UID] = true
 		at, own := runOf(p.cron, j)
-		if own && p.isLatest(at, s.LastScheduleTime) {
+		// Users can write any time into a job, and the library for schedules never gets past some days in history.
+		if own && p.isLatest(at, cmp.Or(s.LastScheduleTime, &p.cron.CreationTimestamp)) {
 			s.LastScheduleTime = &metav1.Time{Time: at}
 		}
 		end := batch.Finished(j)
@@ -143,10 +144,7 @@ func (p *planner) start(schedule cron.Schedule) {
 		p.do.status.LastScheduleTime = &metav1.Time{Time: from}
 	}
 	at, missed := latest(schedule, from, p.now)
-	if missed > 0 {
-		from = at
-	}
-	p.do.requeueAfter = schedule.Next(from).Sub(p.now) + margin
+	p.do.requeueAfter = schedule.Next(wallclock.Later(from, at)).Sub(p.now) + margin
 	if s := spec.StartingDeadlineSeconds; s != nil && missed > 0 {
 		window := seconds.Duration(*s)
 		if at.Add(window).Before(p.now) {
@@ -154,7 +152,7 @@ func (p *planner) start(schedule cron.Schedule) {
 			return
 		}
 		if missed > manyMissed {
-			_, missed = latest(schedule, p.now.Add(-window), p.now)
+			_, missed = latest(schedule, wallclock.Later(from, p.now.Add(-window)), p.now)
 		}
 	}
 	if missed == 0 {

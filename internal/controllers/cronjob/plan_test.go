@@ -253,3 +253,32 @@ func TestRunsAfterTheClockWasAhead(t *testing.T) {
 		}
 	}
 }
+
+// TestScheduleIsNotReadBeforeTheCreation checks the times that a user chooses. The library never gets past a day that a zone
+// has skipped, as Samoa did on 30 December 2011.
+func TestScheduleIsNotReadBeforeTheCreation(t *testing.T) {
+	past := time.Date(2011, 12, 25, 0, 0, 0, 0, time.UTC)
+	now := epoch.Add(3 * time.Hour)
+	inSamoa := func() *batchv1.CronJob {
+		c := cronOf(t, "schedule: '* * 2 * *'")
+		c.Spec.TimeZone = new("Pacific/Apia")
+		return c
+	}
+	const want = "create 04:00; TooManyMissedTimes; again in 1m0s"
+
+	t.Run("the time of a job", func(t *testing.T) {
+		c := inSamoa()
+		j := jobFor(c, past)
+		j.Status.Conditions = []batchv1.JobCondition{{Type: batchv1.JobFailed, Status: corev1.ConditionTrue}}
+		if got := say(plan(state{cron: c, jobs: []*batchv1.Job{j}, now: now})); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+	t.Run("the starting deadline", func(t *testing.T) {
+		c := inSamoa()
+		c.Spec.StartingDeadlineSeconds = new(int64(now.Sub(past).Seconds()))
+		if got := say(plan(state{cron: c, now: now})); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
