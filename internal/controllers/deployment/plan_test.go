@@ -11,6 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/wherry-project/wherry/internal/testkit/cost"
 )
 
 var epoch = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -291,5 +293,13 @@ func TestProgress(t *testing.T) {
 	see(d, "True NewReplicaSetAvailable", "True MinimumReplicasAvailable")
 	if got := reason(d.Status, appsv1.DeploymentReplicaFailure); got != "True FailedCreate" {
 		t.Errorf("ReplicaFailure is %s", got)
+	}
+}
+
+func TestLongHistoryIsCutAtOnce(t *testing.T) {
+	var got string
+	cost.Bound(t, func() { got = history(strings.Repeat("1,", 125_000)+"2", 34) })
+	if want := strings.Repeat("1,", 998) + "2,34"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

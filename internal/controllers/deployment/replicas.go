@@ -125,15 +125,14 @@ func annotate(rs *appsv1.ReplicaSet, d *appsv1.Deployment, newest int64) {
 
 // history appends a former revision and drops the oldest entries if the list is too long.
 func history(list string, had int64) string {
-	all := strings.Split(list, ",")
-	if list == "" {
-		all = nil
+	if list != "" {
+		list += ","
 	}
-	all = append(all, strconv.FormatInt(had, 10))
-	for len(strings.Join(all, ",")) > historyChars {
-		all = all[1:]
+	list += strconv.FormatInt(had, 10)
+	for len(list) > historyChars {
+		_, list, _ = strings.Cut(list, ",")
 	}
-	return strings.Join(all, ",")
+	return list
 }
 
 // annotateSize records the deployment size for which a ReplicaSet was scaled,
