@@ -41,9 +41,15 @@ type actions struct {
 	// correct are pods with corrected labels and volumes.
 	correct []*corev1.Pod
 	remove  []*corev1.Pod
-	create  []*corev1.Pod
+	create  []missingPod
 	// requeueAfter is the time until a failed pod is deleted; 0 means never.
 	requeueAfter time.Duration
+}
+
+// missingPod describes a pod to create. A plan holds no copies of the template, which may be large.
+type missingPod struct {
+	revision revision
+	ordinal  int
 }
 
 // shortestLife is the minimum time between the creation and the replacement of a pod. It slows down the
@@ -93,10 +99,10 @@ func plan(s state) actions {
 }
 
 // claims returns the existing claims of a pod.
-func (p *planner) claims(pod *corev1.Pod) []*corev1.PersistentVolumeClaim {
+func (p *planner) claims(pod string) []*corev1.PersistentVolumeClaim {
 	var out []*corev1.PersistentVolumeClaim
 	for i := range p.set.Spec.VolumeClaimTemplates {
-		if c := p.claim(claimName(&p.set.Spec.VolumeClaimTemplates[i], pod.Name)); c != nil {
+		if c := p.claim(claimName(&p.set.Spec.VolumeClaimTemplates[i], pod)); c != nil {
 			out = append(out, c)
 		}
 	}
@@ -105,7 +111,7 @@ func (p *planner) claims(pod *corev1.Pod) []*corev1.PersistentVolumeClaim {
 
 // conform corrects a pod's identity and the owners of its claims.
 func (p *planner) conform(pod *corev1.Pod) {
-	for _, c := range p.claims(pod) {
+	for _, c := range p.claims(pod.Name) {
 		if refs := owners(p.set, pod, c.OwnerReferences); !equality.Semantic.DeepEqual(refs, c.OwnerReferences) {
 			c = c.DeepCopy()
 			c.OwnerReferences = refs
@@ -137,7 +143,7 @@ func (p *planner) fill() bool {
 			p.replace(pod)
 		case p.available(pod):
 			continue
-		case pod.Status.Phase == corev1.PodPending && len(p.claims(pod)) < len(p.set.Spec.VolumeClaimTemplates):
+		case pod.Status.Phase == corev1.PodPending && len(p.claims(pod.Name)) < len(p.set.Spec.VolumeClaimTemplates):
 			p.do.waiting = append(p.do.waiting, pod)
 		}
 		if p.ordered {
@@ -173,9 +179,10 @@ func (p *planner) add(index int) {
 	if r.template == nil {
 		return
 	}
-	pod := newPod(p.set, r, start(p.set)+index)
-	if !slices.ContainsFunc(p.claims(pod), func(c *corev1.PersistentVolumeClaim) bool { return abandoned(c, p.set, pod.Name) }) {
-		p.do.create = append(p.do.create, pod)
+	n := start(p.set) + index
+	pod := podName(p.set, n)
+	if !slices.ContainsFunc(p.claims(pod), func(c *corev1.PersistentVolumeClaim) bool { return abandoned(c, p.set, pod) }) {
+		p.do.create = append(p.do.create, missingPod{r, n})
 	}
 }
 

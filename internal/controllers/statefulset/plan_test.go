@@ -2,6 +2,7 @@ package statefulset
 
 import (
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -142,7 +143,7 @@ func say(do actions) string {
 		out = append(out, "-"+strings.TrimPrefix(p.Name, "web-"))
 	}
 	for _, p := range do.create {
-		out = append(out, "+"+strings.TrimPrefix(p.Name, "web-")+p.Spec.Containers[0].Image)
+		out = append(out, "+"+fmt.Sprint(p.ordinal)+p.revision.template.Spec.Containers[0].Image)
 	}
 	if do.requeueAfter > 0 {
 		out = append(out, "after "+do.requeueAfter.String())
@@ -331,5 +332,20 @@ func TestStatus(t *testing.T) {
 		if text != tt.want || requeueAfter != tt.requeueAfter || got.ObservedGeneration != 7 || *got.CollisionCount != 0 {
 			t.Errorf("%s: %s after %v, want %s after %v", tt.pods, text, requeueAfter, tt.want, tt.requeueAfter)
 		}
+	}
+}
+
+func TestReplicasDoNotMultiplyATemplate(t *testing.T) {
+	s := situation(web(500, parallel), "")
+	for i := range 5000 {
+		s.update.template.Labels[fmt.Sprint(i)] = ""
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	do := plan(s)
+	runtime.ReadMemStats(&after)
+	const limit = 16 << 20
+	if used := after.TotalAlloc - before.TotalAlloc; len(do.create) != 500 || used > limit {
+		t.Errorf("a plan for %d pods allocated %d bytes, want 500 pods and at most %d bytes", len(do.create), used, limit)
 	}
 }

@@ -177,10 +177,9 @@ func (c *controller) do(ctx context.Context, s *sync, do actions) error {
 	for _, p := range do.correct {
 		errs = append(errs, c.correct(ctx, s.Object, p))
 	}
-	errs = append(errs, s.Delete(ctx, do.remove),
-		s.Create(ctx, len(do.create), func(i int) *corev1.Pod { return do.create[i] }, func(ctx context.Context, p *corev1.Pod) error {
-			return c.provide(ctx, s, p)
-		}))
+	pod := func(i int) *corev1.Pod { return newPod(s.Object, do.create[i].revision, do.create[i].ordinal) }
+	provide := func(ctx context.Context, p *corev1.Pod) error { return c.provide(ctx, s, p) }
+	errs = append(errs, s.Delete(ctx, do.remove), s.Create(ctx, len(do.create), pod, provide))
 	return errors.Join(errs...)
 }
 
