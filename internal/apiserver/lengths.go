@@ -2,6 +2,7 @@ package apiserver
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"reflect"
@@ -36,19 +37,21 @@ const maxPlacementEntries = 1000
 
 func entryLimit(path string) int {
 	switch path[strings.LastIndex(path, ".")+1:] {
-	case "containers", "initContainers", "ephemeralContainers", "volumes", "volumeMounts", "volumeClaimTemplates", "tolerations", "labels":
+	case "containers", "initContainers", "ephemeralContainers", "volumes", "volumeMounts", "volumeClaimTemplates", "tolerations", "labels",
+		"metrics":
 		return maxCostlyEntries
 	}
 	return maxEntries
 }
 
-// checkLengths limits the lists and maps of pods, workloads and Services, and the selectors of the other namespaced kinds. A stored
-// field that is too long may stay, but not grow.
+// checkLengths limits the lists and maps of pods, workloads, Services and autoscalers, and the selectors of the other namespaced
+// kinds. A stored field that is too long may stay, but not grow.
 func checkLengths(r *admission.Request) error {
 	switch r.Object.(type) {
-	case *networkingv1.NetworkPolicy, *policyv1.PodDisruptionBudget, *corev1.PersistentVolumeClaim,
-		*autoscalingv2.HorizontalPodAutoscaler, *storagev1.CSIStorageCapacity:
+	case *networkingv1.NetworkPolicy, *policyv1.PodDisruptionBudget, *corev1.PersistentVolumeClaim, *storagev1.CSIStorageCapacity:
 		return checkSelectorLengths(r)
+	case *autoscalingv2.HorizontalPodAutoscaler:
+		return cmp.Or(checkSelectorLengths(r), checkListLengths(r))
 	}
 	_, isPod := r.Object.(*corev1.Pod)
 	_, isService := r.Object.(*corev1.Service)
@@ -56,6 +59,10 @@ func checkLengths(r *admission.Request) error {
 	if !limited || r.Subresource == "status" {
 		return nil
 	}
+	return checkListLengths(r)
+}
+
+func checkListLengths(r *admission.Request) error {
 	total := len(r.Object.GetLabels())
 	visitLengths(reflect.ValueOf(r.Object), make([]byte, 0, 256), func(_ []byte, n int) { total += n })
 	if total <= maxCostlyEntries { // spares ordinary writes the maps

@@ -60,6 +60,10 @@ func TestLongListsAreRefused(t *testing.T) {
 			"the selectors have 1001 entries"},
 		{"a policy's other lists", policies, "ingress: [{ports: " + list(5001, "{port: %d}") + "}]", ""},
 		{"a budget", "poddisruptionbudgets.policy", "selector: " + selector(1001), "the selectors have 1001 entries"},
+		{"an autoscaler", "horizontalpodautoscalers.autoscaling",
+			"maxReplicas: 1, scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: a}, metrics: " +
+				list(501, "{type: Resource, resource: {name: cpu, target: {type: Utilization, averageUtilization: %d}}}"),
+			"spec.metrics: Forbidden: has 501 entries"},
 		{"a claim", "persistentvolumeclaims", "selector: " + selector(1001), "the selectors have 1001 entries"},
 	} {
 		_, err := c.create(tt.resource, "demo", fmt.Sprintf("{metadata: {name: o%d}, spec: {%s}}", i, tt.spec))

@@ -135,3 +135,15 @@ func TestPaddedNamesStayDistinct(t *testing.T) {
 		t.Errorf("%q, %v", sent, err)
 	}
 }
+
+// An autoscaler repeats the error for each of its metrics, and the query has its target's selector.
+func TestErrorsDoNotRepeatTheQuery(t *testing.T) {
+	client := webhook.New(func(context.Context, string, string, int32) (net.Conn, error) { return nil, net.ErrClosed })
+	defer client.Close()
+	apis := New(Config{Store: store.NewLocal(api.NewCodec(kinds.Table(), 0)), Client: client})
+	to := webhook.Server{Service: &webhook.Service{Namespace: "default", Name: "metrics", Path: "/pods?labelSelector=long"}}
+	_, _, err := apis.send(t.Context(), http.MethodGet, to, api.User{})
+	if err == nil || !strings.HasPrefix(err.Error(), "https://metrics.default.svc:443/pods: ") {
+		t.Errorf("got %v, want an error that names the address without the query", err)
+	}
+}

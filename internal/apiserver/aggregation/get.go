@@ -76,6 +76,7 @@ func (a *APIs) send(ctx context.Context, method string, to webhook.Server, u api
 	}
 	r.Header.Set("Accept", api.MediaJSON)
 	Identify(r.Header, u)
+	at.RawQuery = "" // for errors; the query may have a very long selector
 	resp, err := transport.RoundTrip(r)
 	if err != nil {
 		return 0, nil, fmt.Errorf("%s: %w", at, err)
