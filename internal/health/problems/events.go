@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/store"
@@ -76,11 +77,19 @@ func (s *search) readEvent(obj metav1.Object, query eventQuery) *corev1.Event {
 			continue // a forged Event must not hide a true one
 		}
 		if s.recent(lastSeen(e), eventLife(e.Reason)) {
-			return e
+			return withShortMessage(e)
 		}
 		break
 	}
 	return &corev1.Event{}
+}
+
+// withShortMessage returns a copy of an Event. A user's message may fill the whole object, and thousands of findings may quote it.
+func withShortMessage(e *corev1.Event) *corev1.Event {
+	const maxMessage = 1024 // as in the Events that Wherry writes
+	short := *e
+	short.Message = messages.ShortenBytes(e.Message, maxMessage)
+	return &short
 }
 
 // mayKnow reports whether the node that has written an Event, if any, can know about the object. A node can name any UID.

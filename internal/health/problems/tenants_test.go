@@ -271,6 +271,8 @@ func TestManyHostsDelayNoSearch(t *testing.T) {
 		forged[fmt.Sprint("event ", i)] = patchOf(fmt.Sprintf(`{kind: Event, metadata: {name: e%d}, involvedObject: {uid: Ingress/web},
 			type: Warning, reason: CertificateFailed, source: {component: kubelet, host: n1}}`, i))
 	}
+	long := patchOf(`{kind: Event, metadata: {name: e}, involvedObject: {uid: Ingress/web}, type: Warning, reason: CertificateFailed,
+		lastTimestamp: "2030-01-01T12:00:00Z", message: ` + strings.Repeat("x", 100<<10) + `}`)
 	large := patch{"metadata": patch{"annotations": patch{Silence: "true", "padding": strings.Repeat("x", 250<<10)}}}
 	broken(t) // loads the kinds
 	for _, tt := range []struct {
@@ -279,6 +281,7 @@ func TestManyHostsDelayNoSearch(t *testing.T) {
 	}{
 		{"a large certificate", patch{"certificate": patch{"days": 3, "names": slices.Repeat([]string{"*.example.com"}, 3000)}}},
 		{"forged Events", forged},
+		{"a long Event", patch{"event": long}},
 		{"a large Ingress that is silenced", patch{"ingress": large}},
 	} {
 		var before, after runtime.MemStats
