@@ -46,6 +46,7 @@ func (d *controld) grpcServer() *grpc.Server {
 		grpc.Creds(credentials.NewTLS(d.keys.ServerConfig())),
 		grpc.ForceServerCodecV2(kubeapi.Codec(grpcapi.Codec())),
 		grpc.InTapHandle(d.flight.Tap),
+		connbudget.CancelOnClose(),
 		grpc.ChainUnaryInterceptor(kubeapi.ArrivedUnary, apierr.ServerUnary, guard.Unary, grpcapi.UnaryAction,
 			d.flight.Answers(d.users.Call), auditor.Unary, guard.Unary,
 			grpcapi.AnswerInTime, d.users.ServerUnary(openMethods()...), size.Unary, d.flight.Unary(d.users.Call), grpcapi.UnaryValues),

@@ -1,11 +1,13 @@
 package connbudget
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/stats"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -50,3 +52,32 @@ func (noGzip) Type() string { return "gzip" }
 func (noGzip) Do(io.Reader) ([]byte, error) {
 	return nil, errors.New("grpc-encoding: gzip is not supported; turn off the client's compression")
 }
+
+// CancelOnClose is the option that cancels the contexts of all calls when their connection closes. gRPC does not cancel a call that
+// its tap handle has refused. The timer of that call's deadline, which the client chooses, would keep the connection in memory.
+func CancelOnClose() grpc.ServerOption { return grpc.StatsHandler(canceler{}) }
+
+type canceler struct{}
+
+// cancelKey is the context key of the function that cancels a connection's context.
+type cancelKey struct{}
+
+// TagConn implements stats.Handler.
+func (canceler) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context {
+	ctx, cancel := context.WithCancel(ctx)
+	return context.WithValue(ctx, cancelKey{}, cancel)
+}
+
+// HandleConn implements stats.Handler.
+func (canceler) HandleConn(ctx context.Context, event stats.ConnStats) {
+	if _, closed := event.(*stats.ConnEnd); closed {
+		cancel := ctx.Value(cancelKey{}).(context.CancelFunc)
+		cancel()
+	}
+}
+
+// TagRPC implements stats.Handler.
+func (canceler) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context { return ctx }
+
+// HandleRPC implements stats.Handler.
+func (canceler) HandleRPC(context.Context, stats.RPCStats) {}
