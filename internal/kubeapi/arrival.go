@@ -12,6 +12,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // slowMessages is the number of unary calls that may wait for a slow message at
@@ -45,8 +46,9 @@ func (f *Flight) Tap(ctx context.Context, info *tap.Info) (context.Context, erro
 			end()
 			return
 		}
-		time.AfterFunc(f.time, end)
 		context.AfterFunc(ctx, place.leave)
+		wake.Sleep(ctx, f.time) // a timer would hold the call's metadata after the call has ended
+		end()
 	})
 	unwatch := context.AfterFunc(ctx, func() { slow.Stop() }) // the timer holds the call's metadata
 	markArrived := func() {
