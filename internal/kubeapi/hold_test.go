@@ -4,6 +4,9 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"net"
+	"net/http"
+	"net/http/httptest"
 	"testing"
 	"time"
 
@@ -54,5 +57,26 @@ func TestHeldWatch(t *testing.T) {
 		case <-late:
 			t.Fatal("the watch did not end")
 		}
+	}
+}
+
+// closedConnection is the ResponseWriter of an HTTP/1 connection that a limit has just closed.
+type closedConnection struct{ http.ResponseWriter }
+
+func (closedConnection) SetReadDeadline(time.Time) error { return net.ErrClosed }
+
+func TestRequestOfAClosedConnectionIsReleased(t *testing.T) {
+	var cfg kubeapi.Config
+	start(t, options{config: func(g *kubeapi.Config) { cfg = *g }})
+	held := 0
+	cfg.Registry = nil
+	cfg.Hold = func(ctx context.Context, _ *tls.ConnectionState) (context.Context, func()) {
+		held++
+		return ctx, func() { held-- }
+	}
+	watch := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/api/v1/pods?watch=true", nil)
+	kubeapi.New(cfg).ServeHTTP(closedConnection{httptest.NewRecorder()}, watch)
+	if held != 0 {
+		t.Error("the request is still held after it has ended")
 	}
 }

@@ -203,11 +203,11 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	c.long = s.longRunning(c)
 	ctx, cancel, err := s.deadline(c)
+	defer cancel()
 	if err != nil {
 		c.reply.fail(err)
 		return
 	}
-	defer cancel()
 	if c.long {
 		s.long.Add(1)
 		defer s.long.Done()
@@ -311,7 +311,7 @@ func errMethod() error {
 
 // deadline returns the request's context. The context of a long-running request
 // ends when the server stops; all other contexts end after the time limit or the
-// timeout that the client requests.
+// timeout that the client requests. The caller must cancel it also after an error.
 func (s *Server) deadline(c *call) (context.Context, context.CancelFunc, error) {
 	ctx := c.r.Context()
 	if c.long {
