@@ -37,7 +37,11 @@ func (s *Server) longRunning(c *call) bool {
 	if c.path.longRunning() {
 		return true
 	}
-	switch c.subresource().Subresource {
+	p := c.subresource()
+	if !p.resource { // discovery, which every pod may read
+		return false
+	}
+	switch p.Subresource {
 	case "attach", "exec", "log", "portforward", "proxy":
 	default:
 		if !streaming.Requested(c.r) {
@@ -108,6 +112,11 @@ func (h *aggregator) forward(c *call, to webhook.Server) error {
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.Out.URL = at
 			r.Out.Host = at.Host
+			if !c.path.resource { // a body that never arrives would occupy a connection to the server's namespace
+				r.Out.Body = nil
+				r.Out.ContentLength = 0
+				r.Out.TransferEncoding = nil
+			}
 			dropCredentials(r.Out.Header)
 			aggregation.Identify(r.Out.Header, c.user)
 		},

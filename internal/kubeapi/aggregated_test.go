@@ -190,6 +190,41 @@ func TestAggregatedAPIs(t *testing.T) {
 	}
 }
 
+// Every pod may read discovery. A request that could wait would occupy one of the few connections to the server's namespace.
+func TestDiscoveryHoldsNoConnectionToAnExtension(t *testing.T) {
+	other := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.ContentLength != 0 {
+			t.Errorf("%s: the server has to wait for the client's body", r.URL.Path)
+		}
+		fmt.Fprint(w, `{"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": "wardle.example.com/v1", "resources": []}`)
+	}))
+	t.Cleanup(other.Close)
+	c := start(t, options{
+		config: func(cfg *kubeapi.Config) {
+			cfg.Hold = func(ctx context.Context, _ *tls.ConnectionState) (context.Context, func()) {
+				t.Error("the request has neither a slot nor a time limit")
+				return ctx, func() {}
+			}
+		},
+		dial: func(ctx context.Context, _, _ string, _ int32) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", other.Listener.Addr().String())
+		},
+	})
+	c.do(t, "POST", "/api/v1/namespaces/demo/services", `{"metadata": {"name": "wardle"}, "spec": {"ports": [{"port": 443}]}}`)
+	c.do(t, "POST", "/apis/apiregistration.k8s.io/v1/apiservices", `{"metadata": {"name": "v1.wardle.example.com"}, "spec": {
+		"group": "wardle.example.com", "version": "v1", "groupPriorityMinimum": 2000, "versionPriority": 200,
+		"insecureSkipTLSVerify": true, "service": {"namespace": "demo", "name": "wardle"}}}`)
+	client := c.http(t, c.certificate(t, pki.Request{User: "jane", Life: pki.UserLife}))
+	client.Transport.(*http.Transport).ForceAttemptHTTP2 = false
+	testkit.Eventually(t, time.Minute, func() error {
+		got := c.doAs(t, client, "GET", "/apis/wardle.example.com/v1", "{}", "Connection: Upgrade", "Upgrade: x")
+		if got.StatusCode != http.StatusOK {
+			return fmt.Errorf("%d %s", got.StatusCode, got.text)
+		}
+		return nil
+	})
+}
+
 // stream writes a part of its answer after the timeout of the request, also on an upgraded connection.
 func stream(w http.ResponseWriter, r *http.Request) {
 	timeout, err := time.ParseDuration(r.URL.Query().Get("timeout"))
