@@ -21,6 +21,10 @@ type routeLabels struct{ host, path, namespace, name, gateway, kind string }
 // maxVariants bounds the series of routes that have the same labels and many backends.
 const maxVariants = 64
 
+// maxSeries bounds the sets of labels that a namespace adds to a scrape. Each takes up to 25 KiB while the scrape lasts, and
+// one route can have tens of thousands.
+const maxSeries = 2048
+
 // routeMetrics is part of the table, and so ends with its route.
 type routeMetrics struct {
 	labels routeLabels
@@ -100,6 +104,20 @@ type counts struct {
 	forwarded, failed uint64 // streams
 }
 
+func (c *counts) add(other counts) {
+	for i, n := range other.classes {
+		c.classes[i] += n
+	}
+	for i, n := range other.buckets {
+		c.buckets[i] += n
+	}
+	c.seconds += other.seconds
+	c.received += other.received
+	c.sent += other.sent
+	c.forwarded += other.forwarded
+	c.failed += other.failed
+}
+
 func (m *routeMetrics) observe(x *exchange, took time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -136,6 +154,42 @@ func (m *routeMetrics) snapshot() []variant {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.variants)
+}
+
+// series has the counts for one set of labels.
+type series struct {
+	labels routeLabels
+	variant
+}
+
+// seriesByNamespace returns the counts of all routes. Those of a namespace with more than maxSeries are summed up.
+func (t *table) seriesByNamespace() map[string][]series {
+	all := map[string][]series{}
+	for labels, m := range t.metrics {
+		for _, v := range m.snapshot() {
+			all[labels.namespace] = append(all[labels.namespace], series{labels, v})
+		}
+	}
+	for namespace, list := range all {
+		if len(list) > maxSeries {
+			all[namespace] = sumByGateway(list)
+		}
+	}
+	return all
+}
+
+// sumByGateway drops all labels but the namespace and the Gateway.
+func sumByGateway(list []series) (sums []series) {
+	for _, s := range list {
+		labels := routeLabels{namespace: s.labels.namespace, gateway: s.labels.gateway}
+		i := slices.IndexFunc(sums, func(sum series) bool { return sum.labels == labels })
+		if i < 0 {
+			i = len(sums)
+			sums = append(sums, series{labels: labels})
+		}
+		sums[i].add(s.counts)
+	}
+	return sums
 }
 
 // collector reads the metrics from the current table.
@@ -209,12 +263,13 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	out <- prometheus.MustNewConstMetric(c.connections, prometheus.GaugeValue, float64(p.server.Connections()))
 	t := p.table.Load()
 	c.collectPorts(out, t)
-	for l, m := range t.metrics {
-		for _, v := range m.snapshot() {
+	for _, list := range t.seriesByNamespace() {
+		for _, s := range list {
+			l := s.labels
 			if l.gateway == "" {
-				c.collectRoute(out, c.ingresses, v.counts, l.host, l.path, l.namespace, l.name, v.label)
+				c.collectRoute(out, c.ingresses, s.counts, l.host, l.path, l.namespace, l.name, s.label)
 			} else {
-				c.collectRoute(out, c.gateways, v.counts, l.gateway, l.kind, l.namespace, l.name, l.host, l.path, v.label)
+				c.collectRoute(out, c.gateways, s.counts, l.gateway, l.kind, l.namespace, l.name, l.host, l.path, s.label)
 			}
 		}
 	}

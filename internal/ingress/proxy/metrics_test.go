@@ -1,8 +1,12 @@
 package proxy
 
 import (
+	"fmt"
+	"log/slog"
 	"maps"
 	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/wherry-project/wherry/internal/routing"
 )
@@ -35,5 +39,55 @@ func TestFormerBackendsHaveNoMetrics(t *testing.T) {
 	}
 	if want := (map[string]uint64{"retained": 2, "added": 1, "": 1}); !maps.Equal(got, want) {
 		t.Errorf("the streams by backend are %v, want %v", got, want)
+	}
+}
+
+func TestSeriesOfANamespaceAreLimited(t *testing.T) {
+	const backends = 16
+	h := &routing.Host{}
+	for namespace, routes := range map[string]int{"full": maxSeries / backends, "excess": maxSeries/backends + 1} {
+		for i := range routes {
+			r := &routing.Route{Source: routing.Source{Namespace: namespace, Name: "app"}, Path: fmt.Sprint("/", i)}
+			for j := range backends {
+				r.Backends = append(r.Backends, routing.WeightedBackend{Target: routing.Target{Backend: fmt.Sprint(j)}, Weight: 1})
+			}
+			h.Routes = append(h.Routes, r)
+		}
+	}
+	current := newTable(routing.Config{
+		Ports: map[uint16]*routing.Port{1: {Listeners: []*routing.Listener{{Protocol: routing.ListenerHTTP}}}},
+		Hosts: map[string]*routing.Host{routing.HostKey(1, "", "a.test"): h},
+	}, &table{})
+	for _, m := range current.metrics {
+		for _, name := range m.backends {
+			m.observeStream(&stream{backend: name, sent: 1})
+		}
+	}
+	registry := prometheus.NewRegistry()
+	New(Config{Log: slog.Default(), Registry: registry}).table.Store(current)
+	families, err := registry.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	series := map[string]int{}
+	sent := map[string]float64{}
+	for _, family := range families {
+		if family.GetName() != "wherry_gateway_response_bytes_total" {
+			continue
+		}
+		for _, m := range family.GetMetric() {
+			for _, label := range m.GetLabel() {
+				if label.GetName() == "namespace" {
+					series[label.GetValue()]++
+					sent[label.GetValue()] += m.GetCounter().GetValue()
+				}
+			}
+		}
+	}
+	if want := (map[string]int{"full": maxSeries, "excess": 1}); !maps.Equal(series, want) {
+		t.Errorf("the series by namespace are %v, want %v", series, want)
+	}
+	if want := (map[string]float64{"full": maxSeries, "excess": maxSeries + backends}); !maps.Equal(sent, want) {
+		t.Errorf("the bytes by namespace are %v, want %v", sent, want)
 	}
 }
