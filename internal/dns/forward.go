@@ -18,12 +18,17 @@ import (
 // downFor is how long an upstream that failed to answer is tried last.
 const downFor = 10 * time.Second
 
+// maxExpansion limits the bytes that the compressed names of a response take in memory. Any pod can choose who writes a response,
+// and two bytes of it can stand for a thousand.
+const maxExpansion = 512 << 10
+
 var (
 	errBusy     = errors.New("too many questions are being forwarded")
 	errInternal = errors.New("the client may not ask upstream servers")
 	errNobody   = errors.New("no upstream server responded")
 	errLoop     = errors.New("forwarding loop: an upstream server forwards its queries to this server")
 	errForeign  = errors.New("the response does not match the query")
+	errExpands  = errors.New("the compressed names of the response are too large")
 )
 
 // forwarder asks upstream resolvers. Identical concurrent questions share one query. This also
@@ -322,15 +327,58 @@ func once(ctx context.Context, network string, u *upstream, m *dns.Msg) (*dns.Ms
 func exchangeOn(ctx context.Context, conn net.Conn, m *dns.Msg) (*dns.Msg, error) {
 	defer conn.Close()
 	deadline, _ := ctx.Deadline()
-	c := &dns.Client{UDPSize: maxUDP, Timeout: time.Until(deadline)}
-	got, _, err := c.ExchangeWithConnContext(ctx, m, &dns.Conn{Conn: conn, UDPSize: maxUDP})
+	if err := conn.SetDeadline(deadline); err != nil {
+		return nil, err
+	}
+	c := &dns.Conn{Conn: conn, UDPSize: maxUDP}
+	if err := c.WriteMsg(m); err != nil {
+		return nil, err
+	}
+	raw, err := readResponse(c, m.Id)
 	if err != nil {
+		return nil, err
+	}
+	if expandsTooFar(raw) {
+		return nil, errExpands
+	}
+	got := new(dns.Msg)
+	if err := got.Unpack(raw); err != nil {
 		return nil, err
 	}
 	if !isReplyTo(got, m) {
 		return nil, errForeign
 	}
 	return got, nil
+}
+
+// readResponse returns the next message with an ID, in wire format.
+func readResponse(c *dns.Conn, id uint16) ([]byte, error) {
+	for {
+		var header dns.Header
+		raw, err := c.ReadMsgHeader(&header)
+		if err != nil || header.Id == id {
+			return raw, err
+		}
+	}
+}
+
+// expandsTooFar reports whether a message in wire format may exceed maxExpansion. It follows everything that looks like a pointer
+// to a name, and so needs no knowledge of record types. Other data rarely lead to a valid name.
+func expandsTooFar(raw []byte) bool {
+	const mark = pointer >> 8
+	total := 0
+	for at, b := range raw {
+		if b&mark != mark {
+			continue
+		}
+		if name, _, err := dns.UnpackDomainName(raw, at); err == nil {
+			total += len(name)
+		}
+		if total > maxExpansion {
+			return true
+		}
+	}
+	return false
 }
 
 // isReplyTo reports whether reply has the ID and the question of query. Any other message may be forged, and must not

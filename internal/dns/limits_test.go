@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"runtime"
+	"strings"
 	"testing"
 
 	"github.com/miekg/dns"
@@ -46,5 +47,55 @@ func TestEndpointsMultiplyNoPorts(t *testing.T) {
 	req.SetQuestion("_p999._tcp.s.n.svc.cluster.local.", dns.TypeSRV)
 	if got := len(s.respond(t.Context(), req, netip.Addr{}).Answer); got != 100 {
 		t.Errorf("the last port has %d records, want 100", got)
+	}
+}
+
+// hipRecord returns a record with a number of compressed names, each of which repeats the name of the question.
+func hipRecord(names int) dns.RR {
+	return &dns.RFC3597{
+		Hdr:   dns.RR_Header{Name: ".", Rrtype: dns.TypeHIP, Class: dns.ClassINET},
+		Rdata: "00000000" + strings.Repeat("c00c", names),
+	}
+}
+
+func TestCompressedNamesDoNotMultiplyAResponse(t *testing.T) {
+	var addresses []dns.RR
+	const ordinary = "many-addresses.of-one-service.eu-central-1.example.org."
+	for i := range 4000 {
+		header := dns.RR_Header{Name: ordinary, Rrtype: dns.TypeA, Class: dns.ClassINET}
+		addresses = append(addresses, &dns.A{Hdr: header, A: []byte{192, 12, byte(i >> 8), byte(i)}})
+	}
+	longest := strings.Repeat(strings.Repeat(`\001`, 62)+".", 4)
+	for _, c := range []struct {
+		name, question string
+		records        []dns.RR
+		want           int
+	}{
+		{name: "4,000 addresses", question: ordinary, records: addresses, want: 4000},
+		{name: "one compressed name", question: longest, records: []dns.RR{hipRecord(1)}, want: 1},
+		{name: "32,000 compressed names", question: longest, records: []dns.RR{hipRecord(32_000)}, want: 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			up := newUpstream(t, func(req *dns.Msg, tcp bool) *dns.Msg {
+				m := new(dns.Msg).SetReply(req)
+				m.Compress = true
+				m.Truncated = !tcp
+				if tcp {
+					m.Answer = c.records
+				}
+				return m
+			})
+			s := forwarding(t, Config{}, up)
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			got := s.respond(t.Context(), new(dns.Msg).SetQuestion(c.question, dns.TypeANY), netip.Addr{})
+			runtime.ReadMemStats(&after)
+			if len(got.Answer) != c.want {
+				t.Errorf("got %d records, want %d", len(got.Answer), c.want)
+			}
+			if took := after.TotalAlloc - before.TotalAlloc; took > 4<<20 {
+				t.Errorf("one response took %d bytes, want at most 4 MiB", took)
+			}
+		})
 	}
 }
