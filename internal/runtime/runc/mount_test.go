@@ -237,3 +237,34 @@ func TestSubPath(t *testing.T) {
 		})
 	}
 }
+
+// podrun runs outside the pod's cgroup. It allocates a path for each element of a link's target, even for an empty element.
+func TestLinksDoNotMultiplyPodrunsMemory(t *testing.T) {
+	p := newPod(t, runtime.SandboxConfig{})
+	layer := t.TempDir()
+	dir := strings.Repeat("/"+strings.Repeat("d", 250), 4)
+	const links = 24
+	must(t, os.MkdirAll(filepath.Join(layer, dir, fmt.Sprint(links)), 0o755))
+	for i := range links {
+		target := "." + strings.Repeat("/", 4000) + fmt.Sprint(i+1)
+		must(t, os.Symlink(target, filepath.Join(layer, dir, fmt.Sprint(i))))
+	}
+	report := filepath.Join(t.TempDir(), "peak")
+	p.run(func(c *runtime.ContainerConfig) {
+		c.Layers = append([]string{layer}, c.Layers...)
+		c.Mounts = []runtime.Mount{{Source: t.TempDir(), Target: dir + "/0"}}
+		c.Hooks = []runtime.Hook{{
+			Stage: "createRuntime", // its parent is podrun
+			Path:  "/bin/sh",
+			Args:  []string{"sh", "-c", "grep VmHWM /proc/$PPID/status >" + report},
+		}}
+	}, "id")
+	text, err := os.ReadFile(report)
+	must(t, err)
+	var kib int
+	_, err = fmt.Sscanf(string(text), "VmHWM: %d", &kib)
+	must(t, err)
+	if kib > 200<<10 {
+		t.Errorf("a mount behind %d links made podrun take %d MiB, want at most 200", links, kib>>10)
+	}
+}
