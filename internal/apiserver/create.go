@@ -111,7 +111,12 @@ func (s *storeWriter) insert(
 		r.Snapshot = snap
 		var track func(api.Object) error
 		if !applied {
-			track = func(obj api.Object) error { return s.merge.Update(requested, nil, obj, manager(u, o), "") }
+			track = func(obj api.Object) error {
+				if r.Node != "" { // a node chooses no owners, as in replace
+					obj.SetManagedFields(nil)
+				}
+				return s.merge.Update(requested, nil, obj, manager(u, o), "")
+			}
 		}
 		changes, err := s.prepare(ctx, r, nil, track)
 		if err != nil {

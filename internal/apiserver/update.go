@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strconv"
 
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -111,6 +112,10 @@ func (s *Server) Patch(
 	}
 	var repeated []string
 	if pt == types.ApplyPatchType {
+		// An apply also owns the fields that it merely repeats, so a node could keep a label that an administrator withdraws.
+		if nodeOf(u) != "" && k.KeyResource() != "csinodes.storage.k8s.io" {
+			return api.Value{}, apierr.Forbidden(k.KeyResource(), t.Name, errors.New("a node may apply only its CSINode"))
+		}
 		if err := safeyaml.Check(body); err != nil { // several decoders read the patch
 			return api.Value{}, apierr.BadRequest("error decoding YAML: %w", err)
 		}
@@ -273,6 +278,9 @@ func (s *storeWriter) replace(
 	var track func(api.Object) error
 	if !w.applied {
 		track = func(obj api.Object) error {
+			if asked.Node != "" { // the owners decide which fields the next apply of another user removes, such as a taint
+				obj.SetManagedFields(slices.Clone(old.GetManagedFields()))
+			}
 			return s.merge.Update(requested, old, obj, manager(asked.User, o), cmp.Or(w.manages, sub))
 		}
 	}

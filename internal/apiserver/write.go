@@ -24,7 +24,6 @@ import (
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/guard"
 	"github.com/wherry-project/wherry/internal/store"
-	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // This file holds the steps that all writes share: attempt, request, prepare and commit.
@@ -207,12 +206,10 @@ func nodeOf(u api.User) string {
 // use the names of their Kubernetes counterparts.
 func manager(u api.User, o api.WriteOptions) string {
 	switch {
-	case o.FieldManager == claims.RestoreManager && nodeOf(u) != "": // a node restores nothing
+	case nodeOf(u) != "": // a node must not write in another manager's name
 		return "kubelet"
 	case o.FieldManager != "":
 		return o.FieldManager
-	case nodeOf(u) != "":
-		return "kubelet"
 	case u.Name == "system:kube-scheduler":
 		return "kube-scheduler"
 	case strings.HasPrefix(u.Name, "system:serviceaccount:kube-system:") && strings.HasSuffix(u.Name, "-controller"):
