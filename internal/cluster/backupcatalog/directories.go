@@ -160,6 +160,16 @@ func (e *Entry) LocalPods() []*corev1.Pod {
 	return filter.Slice(e.Pods, func(pod *corev1.Pod) bool { return pod.Spec.NodeName == e.Node })
 }
 
+// NextNode returns the node of one of the Pods, or "". It skips pods that are being deleted: a tainted node can keep these for good.
+func (e *Entry) NextNode() string {
+	for _, pod := range e.Pods {
+		if pod.DeletionTimestamp == nil {
+			return pod.Spec.NodeName
+		}
+	}
+	return ""
+}
+
 // Written returns the paths of nodes to which pods and workloads write. An empty namespace stands for all.
 func Written(s *store.Snapshot, namespace string) map[HostPath]bool {
 	written := map[HostPath]bool{}

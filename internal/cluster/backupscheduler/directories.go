@@ -207,8 +207,8 @@ func (r *recovery) hasRestore(log *restorerecord.Log, e *backupcatalog.Entry) bo
 
 // successorFor returns the node for the directory of a removed node, or "" if that is not certain yet.
 func (r *recovery) successorFor(e *backupcatalog.Entry) string {
-	if len(e.Pods) > 0 {
-		return e.Pods[0].Spec.NodeName
+	if node := e.NextNode(); node != "" {
+		return node
 	}
 	if len(r.usable) == 1 && len(r.awaited) == 0 && !placement.Shunned(r.usable[0]) {
 		return r.usable[0].Name

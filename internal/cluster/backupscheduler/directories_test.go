@@ -8,6 +8,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
@@ -15,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
@@ -185,6 +187,48 @@ func TestOnlyReadyNodeGetsNoDataPastItsTaint(t *testing.T) {
 			b.equal("the claim", b.read(series), tt.claim)
 			b.equal("the directory on n2", b.disks["n2"][appDir], tt.dir)
 			b.equal("the recovery waits", b.view().Recovery != nil, tt.dir == "")
+		})
+	}
+}
+
+func TestRecoveryFollowsNothingToATaintedNode(t *testing.T) {
+	for _, tt := range []struct {
+		name string
+		lure func(b *bed, replicated string)
+	}{
+		{"the node has become the primary of another claim", func(b *bed, replicated string) {
+			v, err := claims.Forced(b.entry(replicated).Volume, "n2")
+			b.no(err)
+			b.put("persistentvolumes", v)
+		}},
+		{"the node never ends an evicted pod", func(b *bed, _ string) {
+			deployWeb(b, templateWith(appDir), "n2")
+			pod := b.snapshot().Lookup(api.Key{Resource: "pods", Namespace: shop, Name: "n2"}).(*corev1.Pod).DeepCopy()
+			pod.DeletionTimestamp = &metav1.Time{Time: b.clock()}
+			b.put("pods", pod)
+		}},
+	} {
+		run(t, tt.name, func(b *bed) {
+			replicated := b.addClaim("shared", "n1")
+			b.replicate(replicated, "newer")
+			b.backUp(replicated, "saved", fromClone)
+			series := b.addClaim("data", "n1")
+			b.backUp(series, "saved", fromClone)
+			deployWeb(b, templateWith(appDir), "n1")
+			backUpDirectory(b, "saved")
+			b.do(view.backupState, job.StateRepository)
+			b.no(b.restoreControlPlane(time.Time{}))
+			b.loseNode("n1")
+			b.changeNode("n2", func(n *corev1.Node) {
+				n.Spec.Taints = []corev1.Taint{{Key: "untrusted", Effect: corev1.TaintEffectNoExecute}}
+			})
+			b.addNode("n3", "10Gi")
+			tt.lure(b, replicated)
+			b.lead()
+			pass(3 * time.Minute)
+			b.stopLeader()
+			b.equal("the claim", b.read(series), "n3:saved")
+			b.equal("the directory on n2", b.disks["n2"][appDir], "")
 		})
 	}
 }

@@ -103,11 +103,18 @@ func newRecovery(v view) (*recovery, error) {
 	}
 	for _, e := range v.Claims() {
 		stored, _, err := record.Read[backupcatalog.Series](v.snap, v.Key(e.Name))
-		if err == nil && stored.Node != e.Node { // placed by an earlier step
+		// An earlier step has placed such a claim, or its secondary has taken over, which a tainted node can do by itself.
+		if err == nil && stored.Node != e.Node && !r.isShunned(e.Node) {
 			r.successors[originOf(stored)] = e.Node
 		}
 	}
 	return r, nil
+}
+
+// isShunned reports whether a node exists and is placement.Shunned.
+func (r *recovery) isShunned(name string) bool {
+	n, exists := r.snap.Lookup(api.Key{Resource: "nodes", Name: name}).(*corev1.Node)
+	return exists && placement.Shunned(n)
 }
 
 // allReplaced reports whether every awaited node is down, and has a successor under another name.

@@ -79,8 +79,8 @@ func lostDirectory(s *search, key api.Key, e *backupcatalog.Entry) *Finding {
 	node := e.Node
 	switch {
 	case s.exists(nodeKey(node)):
-	case len(e.Pods) > 0:
-		node = e.Pods[0].Spec.NodeName
+	case e.NextNode() != "":
+		node = e.NextNode()
 	case len(s.allNodes) == 1 && !placement.Shunned(s.allNodes[0]):
 		node = s.allNodes[0].Name
 	default:
