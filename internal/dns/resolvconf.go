@@ -39,6 +39,7 @@ type PodConfig struct {
 	Namespace   string
 	Domain      string       // cluster domain
 	Servers     []netip.Addr // of the cluster's DNS
+	IngressZone string       // the zone in which tenants can take names, in lower case, or ""
 
 	// The pod's dnsConfig.
 	Nameservers []string
@@ -63,7 +64,9 @@ func ForPod(pod PodConfig, node ResolvConf) (ResolvConf, []string) {
 		for _, a := range pod.Servers {
 			c.Nameservers = append(c.Nameservers, a.String())
 		}
-		c.Searches = append([]string{pod.Namespace + ".svc." + pod.Domain, "svc." + pod.Domain, pod.Domain}, node.Searches...)
+		// With ndots:5, a pod tries example.com.home.arpa before example.com. An Ingress with that host would get the pod's connections.
+		inherited := slices.DeleteFunc(slices.Clone(node.Searches), pod.inIngressZone)
+		c.Searches = append([]string{pod.Namespace + ".svc." + pod.Domain, "svc." + pod.Domain, pod.Domain}, inherited...)
 		c.Options = []string{"ndots:5"}
 	default:
 		c = ResolvConf{slices.Clone(node.Nameservers), slices.Clone(node.Searches), slices.Clone(node.Options)}
@@ -75,6 +78,10 @@ func ForPod(pod PodConfig, node ResolvConf) (ResolvConf, []string) {
 	c.Searches = unique(append(c.Searches, pod.Searches...))
 	c.Options = mergeOptions(c.Options, pod.Options)
 	return c.limited()
+}
+
+func (p PodConfig) inIngressZone(domain string) bool {
+	return p.IngressZone != "" && strings.HasSuffix("."+strings.ToLower(domain), "."+p.IngressZone)
 }
 
 // reachable returns a resolver of the node as the pod can reach it. A resolver on the node's loopback interface, such as

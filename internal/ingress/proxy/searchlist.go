@@ -12,8 +12,8 @@ import (
 
 const resolvConf = "/etc/resolv.conf"
 
-// dialOutsideZone resolves a name with a dot without searching the home zone, which may be empty. A pod tries its node's search
-// domains before the name itself, and any tenant can take a name such as sso.auth.svc.cluster.local.home.arpa.
+// dialOutsideZone resolves a name with a dot without searching the home zone, which may be empty. Any tenant can take a name
+// such as sso.auth.svc.cluster.local.home.arpa. noded leaves the zone out of a pod's search list, but ingressd may be older than the zone.
 func dialOutsideZone(address, zone, confPath string, dial func(string) (net.Conn, error)) (conn net.Conn, err error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {

@@ -129,7 +129,7 @@ func (c *Config) upstreams() []netip.AddrPort {
 func (s *Syncer) ResolvConf(pod *corev1.Pod) (string, []string) {
 	s.mu.Lock()
 	cfg := dns.PodConfig{Policy: dns.Policy(pod.Spec.DNSPolicy), HostNetwork: pod.Spec.HostNetwork,
-		Namespace: pod.Namespace, Domain: s.cluster.Domain, Servers: s.dnsAddressesLocked()}
+		Namespace: pod.Namespace, Domain: s.cluster.Domain, Servers: s.dnsAddressesLocked(), IngressZone: s.view.IngressZone()}
 	s.mu.Unlock()
 	if c := pod.Spec.DNSConfig; c != nil {
 		cfg.Nameservers = c.Nameservers

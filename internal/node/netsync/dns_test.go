@@ -8,8 +8,11 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -58,5 +61,28 @@ func TestResolversFollowResolvConf(t *testing.T) {
 		t.Error("the resolver of resolv.conf was not asked")
 	} else if err != nil {
 		t.Fatal(err)
+	}
+}
+
+// A tenant's Ingress for example.com.home.arpa must not get other pods' connections to example.com.
+func TestPodsDoNotSearchTheIngressZone(t *testing.T) {
+	conf := filepath.Join(t.TempDir(), "resolv.conf")
+	if err := os.WriteFile(conf, []byte("search Home.arpa. lab.home.arpa myhome.arpa arpa\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s := New(Config{ResolvConf: conf, Log: slog.New(slog.DiscardHandler)})
+	s.SetCluster(nodelink.Cluster{DNS: "10.96.0.10", Domain: "cluster.local"})
+	s.view.Put(object[corev1.ConfigMap](t, `{metadata: {namespace: kube-system, name: wherry}, data: {ingress-dns-zone: home.arpa}}`))
+	const cluster = "search shop.svc.cluster.local svc.cluster.local cluster.local "
+	tests := []struct{ name, spec, want string }{
+		{"the default policy", "{}", cluster + "myhome.arpa arpa\n"},
+		{"the pod asks for the zone", "{dnsConfig: {searches: [home.arpa]}}", cluster + "myhome.arpa arpa home.arpa\n"},
+		{"the node's configuration", "{dnsPolicy: Default}", "search Home.arpa lab.home.arpa myhome.arpa arpa\n"},
+	}
+	for _, tt := range tests {
+		got, _ := s.ResolvConf(object[corev1.Pod](t, "{metadata: {namespace: shop}, spec: %s}", tt.spec))
+		if !strings.Contains(got, tt.want) {
+			t.Errorf("%s: the pod gets %q, want the line %q", tt.name, got, tt.want)
+		}
 	}
 }

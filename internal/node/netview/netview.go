@@ -160,6 +160,9 @@ func (v *View) DNSForward() map[string][]netip.AddrPort {
 	return resolvers
 }
 
+// IngressZone returns the zone for whose hosts the ingress answers DNS queries, or "".
+func (v *View) IngressZone() string { return v.settings.Ingress.Zone }
+
 // putService adds or replaces a service and reports whether that affects the source ranges of load balancers.
 func (v *View) putService(s *corev1.Service) bool {
 	n := Name{s.Namespace, s.Name}
