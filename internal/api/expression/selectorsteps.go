@@ -43,6 +43,9 @@ var simpleFunctions = []string{
 	"semver", "isSemver", "major", "minor", "patch",
 }
 
+// loopMacros are the loops that return a boolean. The other loops build lists or maps.
+var loopMacros = []string{"all", "exists", "exists_one", "existsOne"}
+
 // selectorParser leaves macros as calls, because their expansion can double the size of an expression.
 var selectorParser = sync.OnceValues(func() (*celgo.Env, error) {
 	return dracel.GetCompiler(deviceFeatures).CompileCELExpression("true", dracel.Options{}).Environment.Extend(celgo.ClearMacros())
@@ -108,24 +111,24 @@ func (s scope) sum(operands ...ast.Expr) (int, error) {
 	return min(sum, MaxSelectorSteps+1), nil
 }
 
+// callSteps must check every operand of a call, including its target: the compiler also works through calls that it then refuses.
 func (s scope) callSteps(c ast.CallExpr) (int, error) {
-	operands := c.Args()
-	if c.IsMemberFunction() {
-		operands = slices.Concat([]ast.Expr{c.Target()}, operands)
-	}
 	name := c.FunctionName()
+	args := c.Args()
 	switch {
+	case slices.Contains(simpleFunctions, name) && c.IsMemberFunction():
+		return s.sum(slices.Concat([]ast.Expr{c.Target()}, args)...)
 	case slices.Contains(simpleFunctions, name):
-		return s.sum(operands...)
-	case name == "quantity" && len(operands) == 1:
-		return quantitySteps(operands[0])
-	case name == "matches" && len(operands) == 2:
-		return s.matchSteps(operands[0], operands[1])
-	case name == "bind" && len(operands) == 4: // cel.bind(name, value, body)
-		return s.bindSteps(operands[1], operands[2], operands[3])
-	case slices.Contains([]string{"all", "exists", "exists_one", "existsOne"}, name) && len(operands) >= 3: // items.all(names…, body)
-		last := len(operands) - 1
-		return s.loopSteps(operands[0], operands[1:last], operands[last])
+		return s.sum(args...)
+	case isFunction(c, "quantity", 1):
+		return quantitySteps(args[0])
+	case isMethod(c, "matches", 1): // in matches(text, pattern), CEL would compile the text as a pattern too
+		return s.matchSteps(c.Target(), args[0])
+	case isMethod(c, "bind", 3) && isIdent(c.Target(), "cel"): // cel.bind(name, value, body)
+		return s.bindSteps(args[0], args[1], args[2])
+	case isLoop(c): // items.all(names…, body)
+		last := len(args) - 1
+		return s.loopSteps(c.Target(), args[:last], args[last])
 	default:
 		return 0, fmt.Errorf("a claim's selector cannot use %s", strings.Trim(name, "_"))
 	}
@@ -223,7 +226,7 @@ func (s scope) isPathCall(c ast.CallExpr) bool {
 	case operators.Index, operators.OptIndex:
 		return isMapOfDevice(c.Args()[0])
 	case "orValue":
-		return c.IsMemberFunction() && s.isPath(c.Target()) && len(c.Args()) == 1 && isScalar(c.Args()[0])
+		return isMethod(c, "orValue", 1) && s.isPath(c.Target()) && isScalar(c.Args()[0])
 	default:
 		return false
 	}
@@ -231,11 +234,26 @@ func (s scope) isPathCall(c ast.CallExpr) bool {
 
 // isMapOfDevice reports whether an expression is device.attributes or device.capacity.
 func isMapOfDevice(e ast.Expr) bool {
-	if e.Kind() != ast.SelectKind {
-		return false
-	}
-	operand := e.AsSelect().Operand()
-	return operand.Kind() == ast.IdentKind && operand.AsIdent() == "device"
+	return e.Kind() == ast.SelectKind && isIdent(e.AsSelect().Operand(), "device")
+}
+
+func isIdent(e ast.Expr, name string) bool {
+	return e.Kind() == ast.IdentKind && e.AsIdent() == name
+}
+
+// isFunction reports whether a call has the form name(…), with so many arguments.
+func isFunction(c ast.CallExpr, name string, args int) bool {
+	return !c.IsMemberFunction() && c.FunctionName() == name && len(c.Args()) == args
+}
+
+// isMethod reports whether a call has the form target.name(…), with so many arguments.
+func isMethod(c ast.CallExpr, name string, args int) bool {
+	return c.IsMemberFunction() && c.FunctionName() == name && len(c.Args()) == args
+}
+
+// isLoop reports whether a call is one of the loopMacros, with one or two variables and a body.
+func isLoop(c ast.CallExpr) bool {
+	return slices.ContainsFunc(loopMacros, func(name string) bool { return isMethod(c, name, 2) || isMethod(c, name, 3) })
 }
 
 func isConstantList(e ast.Expr) bool {

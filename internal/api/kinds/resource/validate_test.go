@@ -80,6 +80,9 @@ func TestCostlySelectorsAreNotCompiled(t *testing.T) {
 		{"a pattern with a long program", `"".matches("(` + strings.Repeat("a", 100) + `){1000}")`, 1, tooComplex},
 		{"a pattern that is slow to parse", `"".matches(r"(?i)` + strings.Repeat(`[B-\x{1E942}]`, 10) + `")`, 1, tooComplex},
 		{"a computed pattern", `"".matches(string(b"a"))`, 1, "must be a literal"},
+		{"a pattern in place of the text", `matches("(a){1000}", "a")`, 1, "cannot use matches"},
+		{"an expression in place of cel", `[1].map(x, {x: x}).bind(a, device, true)`, 1, "cannot use bind"},
+		{"bind as a function", `bind([1].map(x, {x: x}), a, device, true)`, 1, "cannot use bind"},
 		{"the sum of the selectors", `1 in [` + strings.Repeat("1,", 400) + `1]`, 32, tooComplex},
 		{"a syntax error", `device.attributes["a"].?b.optMap(x, x))`, 1, "compilation failed: ERROR"},
 	}
