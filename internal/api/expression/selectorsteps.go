@@ -27,18 +27,21 @@ const (
 	// stepsPerSelector and bytesPerStep stand for the work of parsing.
 	stepsPerSelector = 10
 	bytesPerStep     = 16
+	// callPairsPerStep stands for the work of the type checker. For each call, it copies what it has inferred from all earlier calls.
+	callPairsPerStep = 16
 	// maxLiteral limits a string, in bytes. No allowed function makes a string longer, so this also limits the time of a step.
 	maxLiteral = 256
 )
 
 // simpleFunctions are the functions and operators whose time and result do not outgrow their arguments.
+// The function type is not among them: the type of its result contains the type of its argument.
 var simpleFunctions = []string{
 	operators.LogicalAnd, operators.LogicalOr, operators.LogicalNot, operators.Conditional, operators.In,
 	operators.Equals, operators.NotEquals, operators.Less, operators.LessEquals, operators.Greater, operators.GreaterEquals,
 	operators.Negate, operators.Subtract, operators.Multiply, operators.Divide, operators.Modulo,
 	operators.Index, operators.OptIndex, operators.OptSelect, "has", "hasValue", "value", "or", "orValue",
 	"size", "contains", "startsWith", "endsWith", "lowerAscii", "upperAscii", "trim", "substring", "indexOf",
-	"bool", "int", "uint", "double", "string", "type", "dyn",
+	"bool", "int", "uint", "double", "string", "dyn",
 	"compareTo", "isGreaterThan", "isLessThan", "sign", "isInteger", "asInteger", "asApproximateFloat",
 	"semver", "isSemver", "major", "minor", "patch",
 }
@@ -65,11 +68,14 @@ func SelectorSteps(text string) (int, error) {
 	if issues.Err() != nil {
 		return 0, fmt.Errorf("compilation failed: %w", issues.Err())
 	}
-	steps, err := scope{"device"}.steps(parsed.NativeRep().Expr())
+	evaluation, err := scope{"device"}.steps(parsed.NativeRep().Expr())
 	if err != nil {
 		return 0, fmt.Errorf("%w; simplify the selector, or ask an administrator to put it into a DeviceClass", err)
 	}
-	return stepsPerSelector + len(text)/bytesPerStep + steps, nil
+	parsing := stepsPerSelector + len(text)/bytesPerStep
+	calls := len(ast.MatchDescendants(ast.NavigateAST(parsed.NativeRep()), ast.KindMatcher(ast.CallKind)))
+	typeChecking := calls * calls / callPairsPerStep
+	return parsing + typeChecking + evaluation, nil
 }
 
 // scope has the names of the variables that an expression can use.
@@ -78,6 +84,10 @@ type scope []string
 func (s scope) steps(e ast.Expr) (int, error) {
 	switch e.Kind() {
 	case ast.IdentKind:
+		// Other names stand for types or libraries. For example, sets.contains(a, b) would pass as the contains of strings.
+		if !slices.Contains(s, e.AsIdent()) {
+			return 0, fmt.Errorf("a claim's selector cannot use %s, which is not a variable", e.AsIdent())
+		}
 		return 1, nil
 	case ast.LiteralKind:
 		if text, _ := stringLiteral(e); len(text) > maxLiteral {
@@ -192,7 +202,7 @@ func (s scope) bodySteps(value ast.Expr, names []ast.Expr, body ast.Expr, times 
 	}
 	inner := slices.Clone(s)
 	for _, name := range names {
-		if name.Kind() != ast.IdentKind || strings.TrimPrefix(name.AsIdent(), ".") == "device" {
+		if !isVariableName(name) {
 			return 0, errors.New("a variable in a claim's selector needs a simple name other than device")
 		}
 		inner = append(inner, name.AsIdent())
@@ -235,6 +245,12 @@ func (s scope) isPathCall(c ast.CallExpr) bool {
 // isMapOfDevice reports whether an expression is device.attributes or device.capacity.
 func isMapOfDevice(e ast.Expr) bool {
 	return e.Kind() == ast.SelectKind && isIdent(e.AsSelect().Operand(), "device")
+}
+
+// isVariableName reports whether a macro may define a name. isMapOfDevice relies on the meaning of device, and a name with a leading
+// dot refers to the global scope.
+func isVariableName(e ast.Expr) bool {
+	return e.Kind() == ast.IdentKind && e.AsIdent() != "device" && !strings.HasPrefix(e.AsIdent(), ".")
 }
 
 func isIdent(e ast.Expr, name string) bool {

@@ -40,6 +40,7 @@ func TestUsualSelectorsAreAccepted(t *testing.T) {
 		{"a variable with a default", `cel.bind(m, device.attributes["a"].?b.orValue(""), ` + strings.Repeat(`m == "a" || `, 50) + "false)", 4},
 		{"several loops", strings.Repeat(loop, 20) + "true", 4},
 		{"a loop over all attributes", `device.attributes.exists(d, device.attributes[d].exists(name, name == "ecc"))`, 1},
+		{"many comparisons", strings.Repeat(`device.attributes["gpu.example.com"].index == 1 || `, 120) + "false", 1},
 		{"a long list", `device.driver in [` + strings.Repeat(`"gpu.example.com", `, 500) + `""]`, 4},
 	}
 	for _, tt := range tests {
@@ -83,6 +84,10 @@ func TestCostlySelectorsAreNotCompiled(t *testing.T) {
 		{"a pattern in place of the text", `matches("(a){1000}", "a")`, 1, "cannot use matches"},
 		{"an expression in place of cel", `[1].map(x, {x: x}).bind(a, device, true)`, 1, "cannot use bind"},
 		{"bind as a function", `bind([1].map(x, {x: x}), a, device, true)`, 1, "cannot use bind"},
+		{"a type that nests", `dyn(type(type(1))) == 1`, 1, "cannot use type"},
+		{"a library's function with an allowed name", `sets.contains([1], [1])`, 1, "cannot use sets"},
+		{"a global name as a variable", `cel.bind(.list, device, true)`, 1, "needs a simple name"},
+		{"many calls in one selector", strings.Repeat("1 == 1 && ", 200) + "true", 1, tooComplex},
 		{"the sum of the selectors", `1 in [` + strings.Repeat("1,", 400) + `1]`, 32, tooComplex},
 		{"a syntax error", `device.attributes["a"].?b.optMap(x, x))`, 1, "compilation failed: ERROR"},
 	}
