@@ -13,7 +13,6 @@ import (
 	"github.com/google/cel-go/common/operators"
 	"github.com/google/cel-go/common/types"
 	resourcev1 "k8s.io/api/resource/v1"
-	dracel "k8s.io/dynamic-resource-allocation/cel"
 
 	"github.com/wherry-project/wherry/internal/base/quantities"
 	"github.com/wherry-project/wherry/internal/base/regexpcost"
@@ -51,7 +50,7 @@ var loopMacros = []string{"all", "exists", "exists_one", "existsOne"}
 
 // selectorParser leaves macros as calls, because their expansion can double the size of an expression.
 var selectorParser = sync.OnceValues(func() (*celgo.Env, error) {
-	return dracel.GetCompiler(deviceFeatures).CompileCELExpression("true", dracel.Options{}).Environment.Extend(celgo.ClearMacros())
+	return selectorEnvironment().Extend(celgo.ClearMacros())
 })
 
 // SelectorSteps returns an upper bound of the steps that a claim's selector takes for one device, or some number above
@@ -65,8 +64,8 @@ func SelectorSteps(text string) (int, error) {
 		return 0, fmt.Errorf("create the parser: %w", err)
 	}
 	parsed, issues := parser.Parse(text)
-	if issues.Err() != nil {
-		return 0, fmt.Errorf("compilation failed: %w", issues.Err())
+	if problem := firstProblem(text, issues); problem != "" {
+		return 0, errors.New(problem)
 	}
 	evaluation, err := scope{"device"}.steps(parsed.NativeRep().Expr())
 	if err != nil {

@@ -99,6 +99,15 @@ func TestCostlySelectorsAreNotCompiled(t *testing.T) {
 	}
 }
 
+func TestOnlyASelectorsFirstErrorIsFormatted(t *testing.T) {
+	for _, text := range []string{"# # #", "device.a || device.b || device.c"} {
+		errs := claimErrors(text, 1)
+		if len(errs) != 1 || strings.Count(errs[0].Detail, "ERROR") != 1 {
+			t.Errorf("%s: the errors are %v, want one error of CEL", text, errs)
+		}
+	}
+}
+
 func TestClassMayUseAllOfCEL(t *testing.T) {
 	const text = `device.attributes["a"].?b.optMap(x, [x, x] == [1, 1]).orValue(device.driver + "x" == "ax")`
 	selectors := []resourcev1.DeviceSelector{{CEL: &resourcev1.CELDeviceSelector{Expression: text}}}
