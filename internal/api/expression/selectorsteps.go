@@ -18,8 +18,8 @@ import (
 	"github.com/wherry-project/wherry/internal/base/regexpcost"
 )
 
-// MaxSelectorSteps limits the SelectorSteps of one claim's selectors. So many steps take about a second to compile, and some
-// milliseconds to evaluate for one device.
+// MaxSelectorSteps limits the sum of SelectorSteps over one claim's selectors. At worst, so many steps take a few seconds to compile,
+// and tens of milliseconds to evaluate for one device.
 const MaxSelectorSteps = 10_000
 
 const (
@@ -53,8 +53,8 @@ var selectorParser = sync.OnceValues(func() (*celgo.Env, error) {
 	return selectorEnvironment().Extend(celgo.ClearMacros())
 })
 
-// SelectorSteps returns an upper bound of the steps that a claim's selector takes for one device, or some number above
-// MaxSelectorSteps. The error names a syntax error, or a part of CEL that only a DeviceClass may use.
+// SelectorSteps estimates the work to compile a claim's selector and to evaluate it for one device. A step is about one operand or
+// operator. Counting stops above MaxSelectorSteps. The error names a syntax error, or a part of CEL that only a DeviceClass may use.
 //
 // Tenants write these selectors, and neither compiling nor a single function call can be cancelled. In all of CEL, the time and memory
 // of both can double with every few bytes. So a claim may use only a subset in which no value and no type can grow.
@@ -80,6 +80,7 @@ func SelectorSteps(text string) (int, error) {
 // scope has the names of the variables that an expression can use.
 type scope []string
 
+// steps returns the steps to evaluate an expression, or an error if a claim may not use a part of it.
 func (s scope) steps(e ast.Expr) (int, error) {
 	switch e.Kind() {
 	case ast.IdentKind:
@@ -94,12 +95,12 @@ func (s scope) steps(e ast.Expr) (int, error) {
 		}
 		return 1, nil
 	case ast.SelectKind:
-		return s.sum(e.AsSelect().Operand())
+		return s.operationSteps(e.AsSelect().Operand())
 	case ast.ListKind:
 		if !isConstantList(e) {
 			return 0, errors.New("a list in a claim's selector must have one or more strings, numbers or booleans, and nothing else")
 		}
-		return s.sum(e.AsList().Elements()...)
+		return s.operationSteps(e.AsList().Elements()...)
 	case ast.CallKind:
 		return s.callSteps(e.AsCall())
 	default:
@@ -107,8 +108,8 @@ func (s scope) steps(e ast.Expr) (int, error) {
 	}
 }
 
-// sum returns the steps of an operation with its operands.
-func (s scope) sum(operands ...ast.Expr) (int, error) {
+// operationSteps returns one step for an operation, plus the steps of its operands.
+func (s scope) operationSteps(operands ...ast.Expr) (int, error) {
 	sum := 1
 	for _, e := range operands {
 		steps, err := s.steps(e)
@@ -117,8 +118,11 @@ func (s scope) sum(operands ...ast.Expr) (int, error) {
 		}
 		sum += steps
 	}
-	return min(sum, MaxSelectorSteps+1), nil
+	return capped(sum), nil
 }
+
+// capped keeps the product of nested loops from overflowing.
+func capped(steps int) int { return min(steps, MaxSelectorSteps+1) }
 
 // callSteps must check every operand of a call, including its target: the compiler also works through calls that it then refuses.
 func (s scope) callSteps(c ast.CallExpr) (int, error) {
@@ -126,9 +130,9 @@ func (s scope) callSteps(c ast.CallExpr) (int, error) {
 	args := c.Args()
 	switch {
 	case slices.Contains(simpleFunctions, name) && c.IsMemberFunction():
-		return s.sum(slices.Concat([]ast.Expr{c.Target()}, args)...)
+		return s.operationSteps(slices.Concat([]ast.Expr{c.Target()}, args)...)
 	case slices.Contains(simpleFunctions, name):
-		return s.sum(args...)
+		return s.operationSteps(args...)
 	case isFunction(c, "quantity", 1):
 		return quantitySteps(args[0])
 	case isMethod(c, "matches", 1): // in matches(text, pattern), CEL would compile the text as a pattern too
@@ -160,42 +164,42 @@ func (s scope) matchSteps(subject, pattern ast.Expr) (int, error) {
 	if !ok {
 		return 0, errors.New("in a claim's selector, the pattern of matches must be a literal")
 	}
-	steps, err := s.sum(subject, pattern)
+	steps, err := s.operationSteps(subject, pattern)
 	if err != nil {
 		return 0, err
 	}
 	steps += regexpcost.Parsing(text)
 	if steps > MaxSelectorSteps {
-		return MaxSelectorSteps + 1, nil
+		return capped(steps), nil // too costly to parse
 	}
 	parsed, err := syntax.Parse(text, syntax.Perl)
 	if err != nil {
 		return steps, nil // the compiler reports the error
 	}
-	return min(steps+regexpcost.Program(parsed), MaxSelectorSteps+1), nil
+	return capped(steps + regexpcost.Program(parsed)), nil
 }
 
 func (s scope) bindSteps(name, value, body ast.Expr) (int, error) {
-	if !s.isPath(value) {
+	if !isPath(value) {
 		return 0, errors.New("in a claim's selector, cel.bind can name only attributes and capacities of the device")
 	}
-	return s.bodySteps(value, []ast.Expr{name}, body, 1)
+	return s.macroSteps(value, []ast.Expr{name}, body, 1)
 }
 
 func (s scope) loopSteps(items ast.Expr, names []ast.Expr, body ast.Expr) (int, error) {
 	switch {
 	case items.Kind() == ast.ListKind:
-		return s.bodySteps(items, names, body, items.AsList().Size())
-	case s.isPath(items):
-		return s.bodySteps(items, names, body, resourcev1.ResourceSliceMaxAttributesAndCapacitiesPerDevice)
+		return s.macroSteps(items, names, body, items.AsList().Size())
+	case isPath(items):
+		return s.macroSteps(items, names, body, resourcev1.ResourceSliceMaxAttributesAndCapacitiesPerDevice)
 	default:
 		return 0, errors.New("a claim's selector can loop only over a list of literals, or over attributes and capacities of the device")
 	}
 }
 
-// bodySteps returns the steps of a macro that takes its variables from a value, and evaluates its body several times.
-func (s scope) bodySteps(value ast.Expr, names []ast.Expr, body ast.Expr, times int) (int, error) {
-	steps, err := s.sum(value)
+// macroSteps returns the steps of a macro that takes its variables from a value, and evaluates its body at most so many times.
+func (s scope) macroSteps(value ast.Expr, names []ast.Expr, body ast.Expr, times int) (int, error) {
+	steps, err := s.operationSteps(value)
 	if err != nil {
 		return 0, err
 	}
@@ -206,36 +210,37 @@ func (s scope) bodySteps(value ast.Expr, names []ast.Expr, body ast.Expr, times 
 		}
 		inner = append(inner, name.AsIdent())
 	}
-	each, err := inner.sum(body)
+	each, err := inner.operationSteps(body)
 	if err != nil {
 		return 0, err
 	}
-	return min(steps+times*each, MaxSelectorSteps+1), nil
+	return capped(steps + times*each), nil
 }
 
-// isPath reports whether an expression only selects a part of the device or of a variable. The type checker knows the whole type of
-// such a part. It infers other types from a variable's uses, each of which can double the type.
-func (s scope) isPath(e ast.Expr) bool {
+// isPath reports whether an expression only selects a part of the device or of a variable, as device.attributes["a"].?b.orValue(1)
+// does. Only a path may give a variable its value, because the type of a path is fixed. Another expression, such as dyn(1).value(),
+// can leave its type open. The type checker then infers the type from the variable's uses, each of which can double it.
+func isPath(e ast.Expr) bool {
 	switch e.Kind() {
 	case ast.IdentKind:
-		return slices.Contains(s, e.AsIdent())
+		return true // scope.steps accepts only variables
 	case ast.SelectKind:
-		return s.isPath(e.AsSelect().Operand())
+		return isPath(e.AsSelect().Operand())
 	case ast.CallKind:
-		return s.isPathCall(e.AsCall())
+		return isPathCall(e.AsCall())
 	default:
 		return false
 	}
 }
 
-func (s scope) isPathCall(c ast.CallExpr) bool {
+func isPathCall(c ast.CallExpr) bool {
 	switch c.FunctionName() {
 	case operators.OptSelect:
-		return s.isPath(c.Args()[0])
+		return isPath(c.Args()[0])
 	case operators.Index, operators.OptIndex:
 		return isMapOfDevice(c.Args()[0])
 	case "orValue":
-		return isMethod(c, "orValue", 1) && s.isPath(c.Target()) && isScalar(c.Args()[0])
+		return isMethod(c, "orValue", 1) && isPath(c.Target()) && isScalar(c.Args()[0])
 	default:
 		return false
 	}

@@ -33,6 +33,9 @@ func TestUsualSelectorsAreAccepted(t *testing.T) {
 		requests         int
 	}{
 		{"comparisons", `device.attributes["a"].model == "a" && device.capacity["a"].memory.isGreaterThan(quantity("1Gi"))`, 32},
+		{"equal quantities", `device.capacity["a"].memory == quantity("64Gi")`, 32},
+		{"a number in a name", `int(device.attributes["a"].name.substring(3, 4)) < 4 && device.attributes["a"]["bus"] in ["b", "c"]`, 32},
+		{"a model", `device.attributes["a"].product.lowerAscii().matches("^.*a100.*$") && device.driver.startsWith("gpu")`, 32},
 		{"versions", `device.attributes["a"].version.compareTo(semver("1.2.0")) >= 0 && device.attributes["a"].version.major() < 3`, 32},
 		{"optional attributes", `has(device.attributes["a"].b) && "c" in device.attributes["a"] && device.attributes["a"].?d.orValue(true)`, 32},
 		{"patterns", `device.attributes["a"].pci.lowerAscii().matches("(?i)^[0-9a-f]{4}:[0-9a-f]{2}:[0-9a-f]{2}[.][0-7]$")`, 32},
@@ -71,7 +74,7 @@ func TestCostlySelectorsAreNotCompiled(t *testing.T) {
 		{"a type that doubles", `[1].map(x, {x: x}).size() > 0`, 1, "cannot use map"},
 		{"a macro that doubles", `device.attributes["a"].?b.optMap(x, x).value()`, 1, "cannot use optMap"},
 		{"a variable of an unknown type", `cel.bind(a, dyn(1).value(), a == 1)`, 1, "cel.bind can name only"},
-		{"a type's name as a variable", `cel.bind(a, list, a == a)`, 1, "cel.bind can name only"},
+		{"a type's name as a variable", `cel.bind(a, list, a == a)`, 1, "cannot use list"},
 		{"an index of an attribute", `cel.bind(a, device.attributes["a"].b["c"], a == 1)`, 1, "cel.bind can name only"},
 		{"null as a default", `cel.bind(a, device.attributes["a"].?b.orValue(null), a == 1)`, 1, "cel.bind can name only"},
 		{"another device", `cel.bind(device, device.attributes["a"].b, true)`, 1, "other than device"},
