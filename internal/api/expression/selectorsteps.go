@@ -38,7 +38,7 @@ var simpleFunctions = []string{
 	operators.LogicalAnd, operators.LogicalOr, operators.LogicalNot, operators.Conditional, operators.In,
 	operators.Equals, operators.NotEquals, operators.Less, operators.LessEquals, operators.Greater, operators.GreaterEquals,
 	operators.Negate, operators.Subtract, operators.Multiply, operators.Divide, operators.Modulo,
-	operators.Index, operators.OptIndex, operators.OptSelect, "has", "hasValue", "value", "or", "orValue",
+	"has", "hasValue", "value", "or", "orValue",
 	"size", "contains", "startsWith", "endsWith", "lowerAscii", "upperAscii", "trim", "substring", "indexOf",
 	"bool", "int", "uint", "double", "string", "dyn",
 	"compareTo", "isGreaterThan", "isLessThan", "sign", "isInteger", "asInteger", "asApproximateFloat",
@@ -54,7 +54,8 @@ var selectorParser = sync.OnceValues(func() (*celgo.Env, error) {
 })
 
 // SelectorSteps estimates the work to compile a claim's selector and to evaluate it for one device. A step is about one operand or
-// operator. Counting stops above MaxSelectorSteps. The error names a syntax error, or a part of CEL that only a DeviceClass may use.
+// operator. A result above MaxSelectorSteps may be too low. The error names a syntax error, or a part of CEL that only a DeviceClass
+// may use.
 //
 // Tenants write these selectors, and neither compiling nor a single function call can be cancelled. In all of CEL, the time and memory
 // of both can double with every few bytes. So a claim may use only a subset in which no value and no type can grow.
@@ -95,7 +96,7 @@ func (s scope) steps(e ast.Expr) (int, error) {
 		}
 		return 1, nil
 	case ast.SelectKind:
-		return s.operationSteps(e.AsSelect().Operand())
+		return s.selectionSteps(e.AsSelect().Operand())
 	case ast.ListKind:
 		if !isConstantList(e) {
 			return 0, errors.New("a list in a claim's selector must have one or more strings, numbers or booleans, and nothing else")
@@ -133,6 +134,8 @@ func (s scope) callSteps(c ast.CallExpr) (int, error) {
 		return s.operationSteps(slices.Concat([]ast.Expr{c.Target()}, args)...)
 	case slices.Contains(simpleFunctions, name):
 		return s.operationSteps(args...)
+	case name == operators.Index, name == operators.OptIndex, name == operators.OptSelect:
+		return s.selectionSteps(args...)
 	case isFunction(c, "quantity", 1):
 		return quantitySteps(args[0])
 	case isMethod(c, "matches", 1): // in matches(text, pattern), CEL would compile the text as a pattern too
@@ -145,6 +148,15 @@ func (s scope) callSteps(c ast.CallExpr) (int, error) {
 	default:
 		return 0, fmt.Errorf("a claim's selector cannot use %s", strings.Trim(name, "_"))
 	}
+}
+
+// selectionSteps returns the steps of a.b, a.?b, a[b] or a[?b]. The first operand is a.
+func (s scope) selectionSteps(operands ...ast.Expr) (int, error) {
+	// CEL would move the selection into both branches. The time to plan and evaluate that doubles with each nested conditional.
+	if from := operands[0]; from.Kind() == ast.CallKind && from.AsCall().FunctionName() == operators.Conditional {
+		return 0, errors.New("a claim's selector cannot use (c ? a : b).name in place of c ? a.name : b.name")
+	}
+	return s.operationSteps(operands...)
 }
 
 // quantitySteps needs a literal, because the time of a comparison grows with a quantity's exponent.

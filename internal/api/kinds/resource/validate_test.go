@@ -34,8 +34,9 @@ func TestUsualSelectorsAreAccepted(t *testing.T) {
 	}{
 		{"comparisons", `device.attributes["a"].model == "a" && device.capacity["a"].memory.isGreaterThan(quantity("1Gi"))`, 32},
 		{"equal quantities", `device.capacity["a"].memory == quantity("64Gi")`, 32},
-		{"a number in a name", `int(device.attributes["a"].name.substring(3, 4)) < 4 && device.attributes["a"]["bus"] in ["b", "c"]`, 32},
+		{"a number in a name", `int(device.attributes["a"].name.substring(3, 4)) < 4 && device.attributes["a"]["b"] in ["c"]`, 32},
 		{"a model", `device.attributes["a"].product.lowerAscii().matches("^.*a100.*$") && device.driver.startsWith("gpu")`, 32},
+		{"a conditional", `(has(device.attributes["a"].b) ? device.attributes["a"].b : "c").startsWith("c")`, 32},
 		{"versions", `device.attributes["a"].version.compareTo(semver("1.2.0")) >= 0 && device.attributes["a"].version.major() < 3`, 32},
 		{"optional attributes", `has(device.attributes["a"].b) && "c" in device.attributes["a"] && device.attributes["a"].?d.orValue(true)`, 32},
 		{"patterns", `device.attributes["a"].pci.lowerAscii().matches("(?i)^[0-9a-f]{4}:[0-9a-f]{2}:[0-9a-f]{2}[.][0-7]$")`, 32},
@@ -91,6 +92,10 @@ func TestCostlySelectorsAreNotCompiled(t *testing.T) {
 		{"a library's function with an allowed name", `sets.contains([1], [1])`, 1, "cannot use sets"},
 		{"a global name as a variable", `cel.bind(.list, device, true)`, 1, "needs a simple name"},
 		{"many calls in one selector", strings.Repeat("1 == 1 && ", 200) + "true", 1, tooComplex},
+		{"a field of a conditional", `(true ? device.attributes : device.attributes).a.b`, 1, "cannot use (c ? a : b)"},
+		{"an index of a conditional", `(true ? device.attributes : device.attributes)["a"].b`, 1, "cannot use (c ? a : b)"},
+		{".? of a conditional", `(true ? device.attributes : device.attributes).?a.hasValue()`, 1, "cannot use (c ? a : b)"},
+		{"[?] of a conditional", `(true ? device.attributes : device.attributes)[?"a"].hasValue()`, 1, "cannot use (c ? a : b)"},
 		{"the sum of the selectors", `1 in [` + strings.Repeat("1,", 400) + `1]`, 32, tooComplex},
 		{"a syntax error", `device.attributes["a"].?b.optMap(x, x))`, 1, "compilation failed: ERROR"},
 	}
