@@ -41,6 +41,9 @@ func isDaemonTraffic(method string) bool {
 // that one audit policy covers both. Calls of Resources and Pods are recorded
 // with the object and verb that they request, and calls of Volumes with their
 // claim; other calls with the path of their method.
+//
+// A call ends here if its credentials are refused. They may be valid again at the next check, and the call would then succeed
+// without a user in its event.
 type Auditor struct {
 	Log     *audit.Log
 	Catalog api.Catalog
@@ -52,7 +55,7 @@ func (a Auditor) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	if a.Log == nil || unaudited(info.FullMethod) {
 		return next(ctx, req)
 	}
-	call, _ := a.call(ctx, info.FullMethod)
+	call, refusal := a.call(ctx, info.FullMethod)
 	if action, ok := unaryAction(info.FullMethod, req); ok {
 		call.Target = a.versioned(action.Target)
 	}
@@ -60,6 +63,10 @@ func (a Auditor) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	// This fails only if the client is gone; then the header does not matter.
 	_ = grpc.SetHeader(ctx, metadata.Pairs("audit-id", call.ID))
 	e := a.Log.Begin(call)
+	if refusal != nil {
+		end(e, refusal)
+		return nil, refusal
+	}
 	resp, err := next(audit.NewContext(ctx, e), req)
 	if r, ok := resp.(interface{ GetObject() *wherryv1.Object }); ok && err == nil && e.Wants(audit.RequestResponse) {
 		a.recordResponse(e, r.GetObject())
@@ -74,10 +81,12 @@ func (a Auditor) Stream(srv any, s grpc.ServerStream, info *grpc.StreamServerInf
 	if a.Log == nil || unaudited(info.FullMethod) {
 		return next(srv, s)
 	}
-	r := &recordedStream{ServerStream: s, a: a}
-	r.call, r.identified = a.call(s.Context(), info.FullMethod)
+	call, err := a.call(s.Context(), info.FullMethod)
+	r := &recordedStream{ServerStream: s, a: a, call: call, identified: err == nil}
 	_ = s.SetHeader(metadata.Pairs("audit-id", r.call.ID)) // as for unary calls
-	err := next(srv, r)
+	if err == nil || call.User.Name != "" { // with a name, only the impersonation was refused
+		err = next(srv, r)
+	}
 	r.ended(err)
 	return err
 }
@@ -87,7 +96,7 @@ type recordedStream struct {
 	grpc.ServerStream
 	a    Auditor
 	call audit.Call
-	// identified is false if the caller was refused. Its first message may still allow a constrained impersonation.
+	// identified is false if the impersonation was refused. The first message may still allow a constrained impersonation.
 	identified bool
 
 	mu           sync.Mutex // guards the entry: messages are sent and received concurrently
@@ -222,13 +231,13 @@ func (a Auditor) recordResponse(e *audit.Entry, obj *wherryv1.Object) {
 	}
 }
 
-func (a Auditor) call(ctx context.Context, method string) (c audit.Call, identified bool) {
+// call describes a call, also if it returns the error with which the caller was refused.
+func (a Auditor) call(ctx context.Context, method string) (c audit.Call, err error) {
 	c = audit.Call{
 		ID: string(uuid.NewUUID()), URI: method, Path: method, Received: time.Now(),
 		Verb: verbOf(method),
 	}
-	var err error
-	c.User, err = a.User(ctx) // the call itself reports the error
+	c.User, err = a.User(ctx)
 	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil {
 		if host, _, err := net.SplitHostPort(p.Addr.String()); err == nil {
 			c.SourceIPs = []string{host}
@@ -237,7 +246,7 @@ func (a Auditor) call(ctx context.Context, method string) (c audit.Call, identif
 	if md, ok := metadata.FromIncomingContext(ctx); ok {
 		c.UserAgent = strings.Join(md.Get("user-agent"), " ")
 	}
-	return c, err == nil
+	return c, err
 }
 
 func end(e *audit.Entry, err error) {

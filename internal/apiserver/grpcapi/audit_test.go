@@ -1,14 +1,17 @@
 package grpcapi_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 
 	"google.golang.org/grpc"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
 	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -41,5 +44,25 @@ func TestAuditNamesTheDataOfVolumes(t *testing.T) {
 		if !strings.Contains(entries, want) {
 			t.Errorf("the audit log has %s, want %s", entries, want)
 		}
+	}
+}
+
+// The token of a Secret becomes valid again when its owner writes it back, which can happen between two checks of one call.
+func TestNoCallSucceedsWithoutAUserInItsEvent(t *testing.T) {
+	c := local(t)
+	log := make(lines, 100)
+	notValidYet := func(context.Context) (api.User, error) { return api.User{}, apierr.Unauthorized("") }
+	auditor := grpcapi.Auditor{Log: audit.New(log, audit.AllMetadata(), c.api.Log()), Catalog: c.api.Codec().Catalog(), User: notValidYet}
+	conn := testkit.GRPC(t, func(s *grpc.Server) {
+		wherryv1.RegisterResourcesServer(s, grpcapi.NewService(c.api, asAdmin))
+		wherryv1.RegisterVolumesServer(s, purging{})
+	}, grpc.ChainUnaryInterceptor(auditor.Unary), grpc.ChainStreamInterceptor(auditor.Stream))
+
+	if _, err := wherryv1.NewResourcesClient(conn).List(t.Context(), &wherryv1.ListRequest{Target: maps("")}); err == nil {
+		t.Error("the list has succeeded")
+	}
+	drain(wherryv1.NewVolumesClient(conn).PurgeVolumes(t.Context(), &wherryv1.PurgeVolumesRequest{AllNamespaces: true}))
+	if entries := log.completed(); strings.Count(entries, `"code":401`) != 2 {
+		t.Errorf("the audit log has %s, want two refusals", entries)
 	}
 }
