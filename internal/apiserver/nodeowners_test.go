@@ -1,6 +1,7 @@
 package apiserver_test
 
 import (
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -17,6 +18,7 @@ func TestNodeCannotSteerAnotherUsersApply(t *testing.T) {
 			"fieldsV1": {"f:spec": {"f:taints": {}}}},
 		{"manager": "kubelet", "operation": "Apply", "apiVersion": "v1", "fieldsType": "FieldsV1",
 			"fieldsV1": {"f:spec": {"f:podCIDR": {}, "f:podCIDRs": {}}}}]}}`
+	wide := `{"status": {"images": [{"names": [` + strings.Repeat(`"a", `, 10_000) + `"a"]}]}}` // too long to track
 	manifest := func(labels string) string {
 		return `{apiVersion: v1, kind: Node, metadata: {name: n1, labels: {` + labels + `}}}`
 	}
@@ -28,6 +30,7 @@ func TestNodeCannotSteerAnotherUsersApply(t *testing.T) {
 		{"forged owners", "", types.MergePatchType, forged},
 		{"forged owners in the status", "status", types.MergePatchType, forged},
 		{"no owners", "", types.MergePatchType, `{"metadata": {"managedFields": [{}]}}`},
+		{"a long list", "status", types.MergePatchType, wide},
 		{"shared ownership", "", types.ApplyPatchType, manifest(trusted + ": x")},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

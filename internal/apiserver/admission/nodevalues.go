@@ -77,7 +77,9 @@ var valueRules = func() map[string]valueRule {
 		{valueRule{bytes: 256, singleLine: true}, `NodeSystemInfo.machineID NodeSystemInfo.systemUUID NodeSystemInfo.bootID
 			NodeSystemInfo.kernelVersion NodeSystemInfo.osImage NodeSystemInfo.containerRuntimeVersion NodeSystemInfo.kubeletVersion
 			NodeSystemInfo.kubeProxyVersion NodeSystemInfo.operatingSystem NodeSystemInfo.architecture`},
-		{valueRule{bytes: 1024, singleLine: true}, `ContainerImage.names ContainerStatus.imageID ContainerStatus.containerID
+		// Every list of a Node needs a limit. The server refuses to apply an object with a very long list, and forgets its owners.
+		{valueRule{bytes: 1024, singleLine: true, entries: 256}, "ContainerImage.names"},
+		{valueRule{bytes: 1024, singleLine: true}, `ContainerStatus.imageID ContainerStatus.containerID
 			ContainerStateTerminated.containerID ImageVolumeStatus.imageRef ResourceHealth.resourceID
 			ObjectReference.kind ObjectReference.namespace ObjectReference.name ObjectReference.uid ObjectReference.apiVersion
 			ObjectReference.resourceVersion ObjectReference.fieldPath`},
