@@ -42,9 +42,17 @@ uid: u, controller: %v}]}, spec: {nodeName: n1, %s}`, controlled, spec))
 		b.create(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "other"}})
 		b.create(other)
 	}
+	moved := all(gone, joined("n3", 90000),
+		applied("pods", "metadata: {name: web-1, annotations: {wherry.dev/backup-directories: d}}, spec: {nodeName: n3, "+spec+"}"))
+	tainted := edited("nodes", "n3", func(n *corev1.Node) {
+		n.Spec.Taints = []corev1.Taint{{Key: "untrusted", Effect: corev1.TaintEffectNoExecute}}
+	})
+	ended := edited("pods", "web-1", func(pod *corev1.Pod) { pod.Status.Phase = corev1.PodFailed })
 	last := namespaceTo(points.LastBackup)
 	alone := last
 	alone.Subject = api.Key{Resource: restoreplan.DirectoryResource, Name: "/srv/app"}
+	exact := alone
+	exact.Subject.Name = dir
 	beside := alone
 	beside.As = "/srv/old"
 	checkPlans(t, []planCase{
@@ -72,5 +80,7 @@ uid: u, controller: %v}]}, spec: {nodeName: n1, %s}`, controlled, spec))
 		{"its node is down", all(saved, down("n1")), alone, refused, "cluster nodes remove n1"},
 		{"it follows the claims", all(gone, joined("n3", 90000)), last, "data=2@n3 n3:/srv/app=1@n3", "without devices"},
 		{"a person chooses the node", all(gone, joined("n3", 90000)), alone, refused, "pass --node"},
+		{"it follows its pods", all(moved, ended), exact, "n3:/srv/app=1@n3", "without devices"},
+		{"but not to a tainted node", all(moved, ended, tainted), exact, refused, "pass --node"},
 	})
 }

@@ -35,7 +35,14 @@ func wasRemoved(p *planner, node string) bool {
 	return !exists
 }
 
-// nodeFor returns the node on which a directory returns, or "" if a person must choose it.
+// isShunned reports whether a node exists and is placement.Shunned.
+func isShunned(p *planner, name string) bool {
+	n, exists := p.State.Lookup(api.Key{Resource: "nodes", Name: name}).(*corev1.Node)
+	return exists && placement.Shunned(n)
+}
+
+// nodeFor returns the node on which a directory returns, or "" if a person must choose it. It follows no claim and no pod to a
+// tainted node, which can take a replicated claim over, or keep an evicted pod for good.
 func nodeFor(p *planner, d hostdirs.Directory) string {
 	if !wasRemoved(p, d.Node) {
 		return d.Node
@@ -44,12 +51,12 @@ func nodeFor(p *planner, d hostdirs.Directory) string {
 		return p.Node
 	}
 	for _, step := range p.plan.Steps {
-		if step.Copy.Node == d.Node {
+		if step.Copy.Node == d.Node && !isShunned(p, step.Target.Node) {
 			return step.Target.Node
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.History.Present)) {
-		if present, _ := hostdirs.Parse(name); present.Path == d.Path {
+		if present, _ := hostdirs.Parse(name); present.Path == d.Path && !isShunned(p, present.Node) {
 			return present.Node
 		}
 	}
