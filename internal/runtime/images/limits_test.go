@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"testing"
 )
@@ -63,5 +64,22 @@ func TestWaitingLayerHoldsNoNames(t *testing.T) {
 
 	if err != nil || held > 1<<20 {
 		t.Errorf("unpack returned %v and holds %d KiB, want at most 1 MiB", err, held>>10)
+	}
+}
+
+// archive.Apply resolves the target of a hard link with a call for each slash, and a tar's header can have a million.
+func TestLongLinkTakesNoDeepStack(t *testing.T) {
+	content := tarOf(t,
+		tar.Header{Name: "file", Uid: os.Getuid(), Gid: os.Getgid()},
+		tar.Header{Name: "link", Typeflag: tar.TypeLink, Linkname: strings.Repeat("/", 1_000_000) + "file"})
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection would shrink the stack
+	var before, after runtime.MemStats
+
+	runtime.ReadMemStats(&before)
+	_, _, err := unpack(t.Context(), bytes.NewReader(content), filepath.Join(t.TempDir(), "fs"), digestOf(content))
+	runtime.ReadMemStats(&after)
+
+	if took := int64(after.StackInuse - before.StackInuse); err == nil || took > 4<<20 {
+		t.Errorf("unpack returned %v and took %d MiB of stack, want an error and at most 4 MiB", err, took>>20)
 	}
 }

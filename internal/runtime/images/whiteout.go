@@ -48,9 +48,12 @@ func newUnpacker(root string) *unpacker {
 // filter limits the names of a layer, and removes extended attributes with which a layer could
 // control overlayfs.
 func (u *unpacker) filter(h *tar.Header) error {
-	if len(h.Name) > unix.PathMax {
-		return fmt.Errorf("the name %.100q has more than %d bytes", h.Name, unix.PathMax)
-	} else if u.names > maxNames {
+	for _, name := range []string{h.Name, h.Linkname} {
+		if len(name) > unix.PathMax {
+			return fmt.Errorf("the name %.100q has more than %d bytes", name, unix.PathMax)
+		}
+	}
+	if u.names > maxNames {
 		return errors.New("the layer has too many entries: split it into several layers")
 	}
 	for k := range h.PAXRecords {
