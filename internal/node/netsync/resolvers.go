@@ -111,12 +111,8 @@ func ownUpstreams(pod *corev1.Pod) []netip.AddrPort {
 }
 
 // dial connects from the pod's network namespace, so the pod's policies and its VPN apply.
-func (p *resolver) dial(ctx context.Context, protocol string, to netip.AddrPort) (conn net.Conn, err error) {
-	err = netns.Do(p.NetNS, func() (err error) {
-		conn, err = new(net.Dialer).DialContext(ctx, protocol, to.String())
-		return err
-	})
-	return conn, err
+func (p *resolver) dial(ctx context.Context, protocol string, to netip.AddrPort) (net.Conn, error) {
+	return netns.Dialer(p.NetNS).DialContext(ctx, protocol, to.String())
 }
 
 // remove stops the server of a pod. Its sockets would keep the network namespace alive.

@@ -94,20 +94,17 @@ func (s Streams) connect(ctx context.Context, start *internalv1.DialStart) (net.
 			return nil, apierr.Unavailable("pod %s has no network yet", info.Pod.Name)
 		}
 	}
-	var conn net.Conn
-	err := netns.Do(namespace, func() (err error) {
-		conn, err = dialTCP(ctx, start.GetAddress())
-		return err
-	})
+	conn, err := dialTCP(ctx, namespace, start.GetAddress())
 	if err != nil {
 		return nil, apierr.Unavailable("%v", err)
 	}
 	return conn, nil
 }
 
-// dialTCP connects to an IP address. It starts no goroutine, which would leave the network namespace.
-func dialTCP(ctx context.Context, address string) (net.Conn, error) {
-	d := net.Dialer{Timeout: dialTimeout, FallbackDelay: -1}
+// dialTCP connects to an IP address from a network namespace.
+func dialTCP(ctx context.Context, namespace, address string) (net.Conn, error) {
+	d := netns.Dialer(namespace)
+	d.Timeout = dialTimeout
 	conn, err := d.DialContext(ctx, "tcp", address)
 	port, loopback := strings.CutPrefix(address, "127.0.0.1:")
 	if err == nil || !loopback {
