@@ -6,14 +6,9 @@ import (
 	"slices"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-
-	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
-	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
-	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 )
 
 // stateDelay is how long after the start of a volume's backup the state follows at the earliest, which spares
@@ -94,11 +89,12 @@ func planBackups(v view) []task {
 	})
 	var tasks []task
 	planned := map[*backupcatalog.Entry]bool{}
+	grouping := newGrouper(v)
 	for _, e := range entries {
 		if planned[e] {
 			continue
 		}
-		groups := groupsWith(v, e)
+		groups := groupsWith(v, grouping, e)
 		group := slices.Concat(groups...)
 		if len(group) == 0 {
 			continue
@@ -135,8 +131,8 @@ func lastTurns(v view) map[string]time.Time {
 }
 
 // groupsWith returns the groups that are due in the namespace and on the node of first, or nil if the group of first is not due.
-func groupsWith(v view, first *backupcatalog.Entry) (groups [][]*backupcatalog.Entry) {
-	all := dueGroup(v, first)
+func groupsWith(v view, grouping *grouper, first *backupcatalog.Entry) (groups [][]*backupcatalog.Entry) {
+	all := dueGroup(v, grouping, first)
 	if len(all) == 0 {
 		return nil
 	}
@@ -145,7 +141,8 @@ func groupsWith(v view, first *backupcatalog.Entry) (groups [][]*backupcatalog.E
 		if !areNeighbors(first, e) || e.Backup.Pending() != first.Backup.Pending() || slices.Contains(all, e) {
 			continue
 		}
-		group := slices.DeleteFunc(dueGroup(v, e), func(member *backupcatalog.Entry) bool { return slices.Contains(all, member) })
+		group := dueGroup(v, grouping, e)
+		group = slices.DeleteFunc(group, func(member *backupcatalog.Entry) bool { return slices.Contains(all, member) })
 		if len(group) > 0 {
 			groups = append(groups, group)
 			all = append(all, group...)
@@ -155,14 +152,14 @@ func groupsWith(v view, first *backupcatalog.Entry) (groups [][]*backupcatalog.E
 }
 
 // dueGroup returns the group of e if a backup of e is due, and otherwise nil.
-func dueGroup(v view, e *backupcatalog.Entry) []*backupcatalog.Entry {
+func dueGroup(v view, grouping *grouper, e *backupcatalog.Entry) []*backupcatalog.Entry {
 	if e.Backup.Pending() {
-		return groupOf(v, e)
+		return grouping.groupOf(e)
 	}
 	if !e.BackupDue(v.now) || !v.settled(e) { // unsettled data must not become the newest backup unasked
 		return nil
 	}
-	if group := groupOf(v, e); backupcatalog.GroupMayStart(group, v.now) {
+	if group := grouping.groupOf(e); backupcatalog.GroupMayStart(group, v.now) {
 		return group
 	}
 	return nil
@@ -190,49 +187,4 @@ func withdrawn(group []*backupcatalog.Entry, later view) bool {
 			return is.OptedOut() && !was.OptedOut()
 		}
 	})
-}
-
-// groupOf returns the volumes that are backed up together with first, because pods use them together.
-func groupOf(v view, first *backupcatalog.Entry) []*backupcatalog.Entry {
-	group := []*backupcatalog.Entry{first}
-	if !first.Current() {
-		return group
-	}
-	pods := activePods(v.snap, first.Node, first.Namespace())
-	for i := 0; i < len(group); i++ {
-		for _, e := range v.Data() {
-			eligible := areNeighbors(first, e) && !e.OptedOut() && v.settled(e)
-			if eligible && !slices.Contains(group, e) && usedTogether(pods, e, group[i]) {
-				group = append(group, e)
-			}
-		}
-	}
-	return group
-}
-
-func usedTogether(pods []*corev1.Pod, a, b *backupcatalog.Entry) bool {
-	return slices.ContainsFunc(pods, func(p *corev1.Pod) bool {
-		return uses(p, a) && uses(p, b)
-	})
-}
-
-func uses(p *corev1.Pod, e *backupcatalog.Entry) bool {
-	if e.Directory != nil {
-		return hostdirs.Writes(&p.Spec, e.Directory.Path)
-	}
-	return claims.Uses(p, e.Volume)
-}
-
-// activePods returns the readable pods of a namespace on a node that have not ended.
-func activePods(snap *store.Snapshot, node, namespace string) []*corev1.Pod {
-	var pods []*corev1.Pod
-	for r := range snap.ByField("pods", "spec.nodeName", node) {
-		if r.Namespace != namespace {
-			continue
-		}
-		if p, err := store.Decode[*corev1.Pod](snap, r); err == nil && !podstate.Done(p) {
-			pods = append(pods, p)
-		}
-	}
-	return pods
 }

@@ -1,6 +1,7 @@
 package backupscheduler
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -142,10 +143,42 @@ func TestGroups(t *testing.T) {
 			c.arrange(b)
 			v := b.view()
 			var names []string
-			for _, e := range groupOf(v, v.Find(first)) {
+			for _, e := range newGrouper(v).groupOf(v.Find(first)) {
 				names = append(names, e.Claim.Name)
 			}
 			b.equal("the group of a", strings.Join(names, " "), c.want)
 		})
 	}
+}
+
+// One loop plans the backups and restores of all namespaces.
+func TestClaimsDoNotMultiplyThePodsInAPlan(t *testing.T) {
+	run(t, "claims that wait for a new claim of their pod", func(b *bed) {
+		const claimCount, podVolumes = 20, 1000
+		// The names of ephemeral claims are allocated whenever the pod's volumes are read.
+		large := &corev1.Pod{ObjectMeta: b.meta(shop, "a-pod-whose-name-does-not-fit-on-the-stack")}
+		large.Spec.NodeName = "n1"
+		for i := range podVolumes {
+			volume := corev1.Volume{Name: fmt.Sprint("v", i)}
+			volume.Ephemeral = &corev1.EphemeralVolumeSource{}
+			large.Spec.Volumes = append(large.Spec.Volumes, volume)
+		}
+		b.put("pods", large)
+		names := []string{"new"}
+		for i := range claimCount {
+			names = append(names, fmt.Sprint("data", i))
+			b.addClaim(names[i+1], "n1")
+			b.schedule(names[i+1], everyMinute)
+		}
+		pass(time.Hour)
+		b.addClaim("new", "n1")
+		b.schedule("new", everyMinute)
+		b.addPod(corev1.PodRunning, names...)
+
+		v := b.view()
+		b.equal("planned backups", len(planBackups(v)), 0)
+		if got := testing.AllocsPerRun(1, func() { planBackups(v) }); got > 10*podVolumes {
+			b.Errorf("a plan makes %.0f allocations for a pod with %d volumes", got, podVolumes)
+		}
+	})
 }
