@@ -58,6 +58,9 @@ type pod struct {
 	fixed []placement.Rules
 	// pinned means that the pod's template sets nodeName, so that a successor gets the same node.
 	pinned bool
+	// fits and tolerated have the results of fit and toleratedUntil. Each volume of the pod's group asks, and a pod may be large.
+	fits      map[*corev1.Node]placement.Fit
+	tolerated map[outageTaint]deadline
 }
 
 func readCluster(s *store.Snapshot) (*cluster, error) {
@@ -244,11 +247,18 @@ func (v *volume) podsOn(node string) []*pod {
 
 // fit says whether the pod or its successor can run on a node, apart from its replicated volumes. n may be nil.
 func (p *pod) fit(n *corev1.Node) placement.Fit {
+	if fit, known := p.fits[n]; known {
+		return fit
+	}
 	needs := placement.Needs{Rules: p.rules, Tolerations: p.Spec.Tolerations, Ties: p.fixed}
 	if p.pinned {
 		needs.NodeName = p.Spec.NodeName
 	}
-	return needs.On(n)
+	if p.fits == nil {
+		p.fits = map[*corev1.Node]placement.Fit{}
+	}
+	p.fits[n] = needs.On(n)
+	return p.fits[n]
 }
 
 // accepts is like fit, but ignores taints.

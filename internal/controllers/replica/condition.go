@@ -8,9 +8,9 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/placement"
-	"github.com/wherry-project/wherry/internal/reconcile/workload"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -79,12 +79,12 @@ func (c *cluster) pin(v *volume) string {
 			return fmt.Sprintf("claim %s of the same pod has no copy on node %s", member.claim.Name, v.Secondary)
 		}
 	}
-	unreachable := []corev1.Taint{{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}}
+	unreachable := corev1.Taint{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute, TimeAdded: &metav1.Time{Time: c.now}}
 	for _, p := range v.group.pods {
 		if why := c.podObstacle(p, v); why != "" {
 			return why
 		}
-		_, limited := workload.ToleratedUntil(p.Spec.Tolerations, unreachable, c.now)
+		_, limited := c.toleratedUntil(p, unreachable)
 		if !limited && p.Spec.NodeName == v.Primary && p.DeletionTimestamp == nil {
 			return fmt.Sprintf("pod %s tolerates an unreachable node for ever", p.Name)
 		}

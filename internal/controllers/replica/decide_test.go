@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -349,5 +350,37 @@ func TestFailoverAwaitsNoDateOfAWrongClock(t *testing.T) {
 	s.nodes["b"].Status.Conditions[0].LastTransitionTime.Time = s.now.AddDate(1, 0, 0)
 	if got, want := s.unreachable(s.v).TimeAdded.Time, s.now.Add(outageDelay); !got.Equal(want) {
 		t.Errorf("tolerations count from %v, want %v", got, want)
+	}
+}
+
+// One worker decides the failovers of all namespaces.
+func TestClaimsDoNotMultiplyThePodsInADecision(t *testing.T) {
+	const podSize = 1000
+	large := func(s *scene) {
+		s.p.Spec.NodeSelector = map[string]string{}
+		for i := range podSize {
+			key := fmt.Sprint("key", i)
+			s.p.Spec.NodeSelector[key] = ""
+			s.p.Spec.Tolerations = append(s.p.Spec.Tolerations, corev1.Toleration{Key: key})
+		}
+	}
+	allocations := func(claimCount int, outage edit) float64 {
+		return testing.AllocsPerRun(1, func() {
+			s := play(time.Hour, large, outage, func(s *scene) {
+				for i := range claimCount - 1 {
+					use(s.p, s.addVolume(fmt.Sprint("v", i), "a", "b"))
+				}
+			})
+			s.conditions()
+			s.updates()
+			s.nextCheck()
+		})
+	}
+	for name, outage := range map[string]edit{"primary": lost("a"), "secondary": lost("b")} {
+		one := allocations(1, outage)
+		many := allocations(20, outage)
+		if many > 3*one {
+			t.Errorf("after the loss of the %s: %.0f allocations for 20 claims of a pod, but %.0f for one", name, many, one)
+		}
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
@@ -202,7 +202,7 @@ func (c *cluster) lostAt(v *volume) (at time.Time, limited bool) {
 		if p.DeletionTimestamp != nil {
 			continue
 		}
-		end, ends := workload.ToleratedUntil(c.shortened(p.Spec.Tolerations), []corev1.Taint{taint}, c.now)
+		end, ends := c.toleratedUntil(p, taint)
 		if !ends {
 			return at, false
 		}
@@ -230,13 +230,42 @@ func (c *cluster) unreachable(v *volume) corev1.Taint {
 	return taint
 }
 
+// outageTaint is what differs between the taints of unreachable nodes.
+type outageTaint struct {
+	value string
+	added time.Time
+}
+
+// deadline is a result of workload.ToleratedUntil.
+type deadline struct {
+	at      time.Time
+	limited bool
+}
+
+// toleratedUntil returns when a pod's shortened toleration of an unreachable node ends. The taint must have a time.
+func (c *cluster) toleratedUntil(p *pod, taint corev1.Taint) (at time.Time, limited bool) {
+	key := outageTaint{value: taint.Value, added: taint.TimeAdded.Time}
+	if end, known := p.tolerated[key]; known {
+		return end.at, end.limited
+	}
+	at, limited = workload.ToleratedUntil(c.shortened(p.Spec.Tolerations), []corev1.Taint{taint}, c.now)
+	if p.tolerated == nil {
+		p.tolerated = map[outageTaint]deadline{}
+	}
+	p.tolerated[key] = deadline{at: at, limited: limited}
+	return at, limited
+}
+
 // shortened returns a pod's tolerations with a shorter default for an unreachable node. A pod's own limit stays.
 func (c *cluster) shortened(tolerations []corev1.Toleration) []corev1.Toleration {
 	defaults := append(settings.Default().Tolerations(), c.settings.Tolerations()...)
 	seconds := min(max(c.settings.DefaultUnreachableTolerationSeconds-headStart, 0), maxToleration)
 	out := slices.Clone(tolerations)
 	for i, t := range out {
-		if slices.ContainsFunc(defaults, func(usual corev1.Toleration) bool { return equality.Semantic.DeepEqual(t, usual) }) {
+		same := func(usual corev1.Toleration) bool {
+			return t.MatchToleration(&usual) && ptr.Equal(t.TolerationSeconds, usual.TolerationSeconds)
+		}
+		if slices.ContainsFunc(defaults, same) {
 			out[i].TolerationSeconds = &seconds
 		}
 	}

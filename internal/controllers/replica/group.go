@@ -3,6 +3,8 @@ package replica
 import (
 	"cmp"
 	"slices"
+
+	"github.com/wherry-project/wherry/internal/volumestate/secondaries"
 )
 
 // group is a set of volumes that must be on the same two nodes because pods use them together.
@@ -13,6 +15,8 @@ type group struct {
 	pods    []*pod
 	// transferring means that a volume has an active transfer.
 	transferring bool
+	// fits is shared by the requests for new replicas.
+	fits secondaries.Fits
 }
 
 // formGroups gives each volume its group.
@@ -22,7 +26,7 @@ func formGroups(volumes []*volume) {
 		if v.group != nil {
 			continue
 		}
-		g := &group{}
+		g := &group{fits: secondaries.Fits{}}
 		g.add(v, seen)
 		slices.SortFunc(g.volumes, func(a, b *volume) int {
 			return cmp.Or(cmp.Compare(b.Replaced, a.Replaced), cmp.Compare(a.object.Name, b.object.Name))

@@ -119,7 +119,7 @@ func (c *cluster) partner(v *volume) string {
 
 // request describes a new replica of the volume.
 func (v *volume) request() secondaries.Request {
-	request := secondaries.Request{Primary: v.Primary, Size: v.size(), Topologies: v.topologies}
+	request := secondaries.Request{Primary: v.Primary, Size: v.size(), Topologies: v.topologies, Fits: v.group.fits}
 	for _, p := range v.pods {
 		request.Pods = append(request.Pods, p.Pod)
 	}

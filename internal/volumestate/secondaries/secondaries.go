@@ -30,6 +30,29 @@ type Request struct {
 	Topologies []corev1.TopologySelectorTerm
 	// Prefer lists the nodes that come first if they are suitable, such as the nodes of the pods' other claims.
 	Prefer []string
+	// Fits may be nil.
+	Fits Fits
+}
+
+// Fits remembers what keeps pods from nodes, so that the requests for many volumes read a large pod only once for each node.
+// The pods and the nodes must not change meanwhile. A nil map remembers nothing.
+type Fits map[podOnNode]placement.Fit
+
+type podOnNode struct {
+	pod  *corev1.Pod
+	node *corev1.Node
+}
+
+func (f Fits) of(p *corev1.Pod, n *corev1.Node) placement.Fit {
+	if fit, known := f[podOnNode{p, n}]; known {
+		return fit
+	}
+	needs := placement.NeedsOf(&p.Spec)
+	fit := needs.On(n)
+	if f != nil {
+		f[podOnNode{p, n}] = fit
+	}
+	return fit
 }
 
 // Refusal returns why a node cannot take the replica, with the remedy, or "". used is the node's entry in claims.LocalUsage.
@@ -53,14 +76,15 @@ func (r Request) Refusal(n *corev1.Node, used int64) string {
 	if taint := placement.Untolerated(n, nil); taint != nil && len(r.Pods) == 0 {
 		return fmt.Sprintf("node %s has the taint %s", n.Name, taint.Key)
 	}
-	return PodRefusal(n, r.Pods)
+	return r.Fits.refusal(n, r.Pods)
 }
 
 // PodRefusal returns why the taints or labels of a node keep one of the pods away, with the remedy, or "".
-func PodRefusal(n *corev1.Node, pods []*corev1.Pod) string {
+func PodRefusal(n *corev1.Node, pods []*corev1.Pod) string { return Fits(nil).refusal(n, pods) }
+
+func (f Fits) refusal(n *corev1.Node, pods []*corev1.Pod) string {
 	for _, p := range pods {
-		needs := placement.NeedsOf(&p.Spec)
-		fit := needs.On(n)
+		fit := f.of(p, n)
 		if taint := fit.Taint; taint != nil {
 			return fmt.Sprintf("node %s has the taint %s (pod %s needs a toleration)", n.Name, taint.Key, p.Name)
 		}
