@@ -6,6 +6,9 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"strings"
+	"sync"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/wherry-project/wherry/internal/apiserver/aggregation"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
@@ -19,6 +22,8 @@ type aggregator struct {
 	access *access
 	flight *Flight
 	log    *slog.Logger
+	// fetches maps the servers' namespaces to the semaphores of bufferedTransport.
+	fetches sync.Map
 }
 
 // find returns the aggregated API server for a path below /apis, or nil if the path is
@@ -105,6 +110,10 @@ func (h *aggregator) forward(c *call, to webhook.Server) error {
 	if err != nil {
 		return err
 	}
+	if !c.path.resource {
+		running, _ := h.fetches.LoadOrStore(to.Service.Namespace, semaphore.NewWeighted(maxFetches))
+		transport = bufferedTransport{transport, running.(*semaphore.Weighted), h.flight.time}
+	}
 	at.Path = c.r.URL.Path
 	at.RawPath = c.r.URL.RawPath
 	at.RawQuery = c.r.URL.RawQuery
@@ -112,11 +121,6 @@ func (h *aggregator) forward(c *call, to webhook.Server) error {
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.Out.URL = at
 			r.Out.Host = at.Host
-			if !c.path.resource { // a body that never arrives would occupy a connection to the server's namespace
-				r.Out.Body = nil
-				r.Out.ContentLength = 0
-				r.Out.TransferEncoding = nil
-			}
 			dropCredentials(r.Out.Header)
 			aggregation.Identify(r.Out.Header, c.user)
 		},

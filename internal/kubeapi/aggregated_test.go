@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -23,6 +24,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/aggregation"
+	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/kubeapi"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -257,4 +259,76 @@ func quoted(t *testing.T, b []byte) string {
 		t.Fatal(err)
 	}
 	return string(text)
+}
+
+// unreadResponse is the ResponseWriter of a client that does not read.
+type unreadResponse struct {
+	http.ResponseWriter
+	writing func()
+}
+
+func (w unreadResponse) Write(p []byte) (int, error) {
+	w.writing()
+	return len(p), nil
+}
+
+// countedConn reports that it is closed.
+type countedConn struct {
+	net.Conn
+	closed func()
+}
+
+func (c countedConn) Close() error {
+	c.closed()
+	return c.Conn.Close()
+}
+
+func TestDiscoveryUsesFewConnectionsToAnExtension(t *testing.T) {
+	const requests, few = 60, 20
+	other := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `{"kind": "APIResourceList", "groupVersion": "wardle.example.com/v1"}`, strings.Repeat(" ", 64<<10))
+	}))
+	t.Cleanup(other.Close)
+	var cfg kubeapi.Config
+	var open atomic.Int32
+	c := start(t, options{
+		config: func(g *kubeapi.Config) { cfg = *g },
+		dial: func(ctx context.Context, _, _ string, _ int32) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, "tcp", other.Listener.Addr().String())
+			if err != nil {
+				return nil, err
+			}
+			open.Add(1)
+			return countedConn{conn, sync.OnceFunc(func() { open.Add(-1) })}, nil
+		},
+	})
+	c.do(t, "POST", "/api/v1/namespaces/demo/services", `{"metadata": {"name": "wardle"}, "spec": {"ports": [{"port": 443}]}}`)
+	c.do(t, "POST", "/apis/apiregistration.k8s.io/v1/apiservices", `{"metadata": {"name": "v1.wardle.example.com"}, "spec": {
+		"group": "wardle.example.com", "version": "v1", "groupPriorityMinimum": 2000, "versionPriority": 200,
+		"insecureSkipTLSVerify": true, "service": {"namespace": "demo", "name": "wardle"}}}`)
+	testkit.Eventually(t, time.Minute, func() error {
+		if !cfg.Aggregated.Listed("wardle.example.com", "v1") {
+			return errors.New("the extension is not listed")
+		}
+		return nil
+	})
+	cfg.Registry = nil
+	cfg.User = func(*http.Request) (api.User, error) { return authn.Known(api.User{Name: "jane"}), nil }
+	server := kubeapi.New(cfg)
+
+	var running, blocked sync.WaitGroup
+	read := make(chan struct{})
+	blocked.Add(requests)
+	for range requests {
+		running.Go(func() {
+			w := unreadResponse{httptest.NewRecorder(), sync.OnceFunc(func() { blocked.Done(); <-read })}
+			server.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/apis/wardle.example.com/v1", nil))
+		})
+	}
+	blocked.Wait()
+	if n := open.Load(); n > few {
+		t.Errorf("clients that do not read hold %d connections", n)
+	}
+	close(read)
+	running.Wait()
 }
