@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"golang.org/x/net/netutil"
+	"golang.org/x/sync/semaphore"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -86,7 +87,9 @@ func Run(ctx context.Context, cfg Config, ready func()) error {
 }
 
 func serve(ctx context.Context, cfg Config, l net.Listener) error {
+	cfg.Reviewer = queuedReviewer{cfg.Reviewer, semaphore.NewWeighted(maxReviews)}
 	outside := listening{server(ctx, cfg, new(guard).allowed), tls.NewListener(connlimit.Listener(l, maxConns), cfg.TLS)}
+	outside.srv.ConnContext = untilClosed
 	if cfg.Inside == nil {
 		return outside.run(ctx)
 	}
