@@ -10,6 +10,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/settings"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -60,13 +61,18 @@ func (a *Allocator) nodePorts(r *reservation, svc *corev1.Service) field.ErrorLi
 	return errs
 }
 
-// foreignBalancerPorts returns the node ports that the load balancers of other namespaces request on the nodes' addresses. As node
-// ports, they would lead to the load balancer's pods, or take its connections on the nodes where it has no ready pod.
+// foreignBalancerPorts returns the node ports that the load balancers of other namespaces request or hold on the nodes' addresses.
+// As node ports, they would lead to the load balancer's pods, or take its connections on the nodes where it has no ready pod.
 func (a *Allocator) foreignBalancerPorts(s *store.Snapshot, namespace string) map[api.Key]bool {
 	if set := settings.Read(s); set.LoadBalancer == settings.LoadBalancerNone || set.LoadBalancerAddresses != "" {
 		return nil
 	}
 	requested := map[api.Key]bool{}
+	add := func(protocol corev1.Protocol, n int32) {
+		if a.cfg.FirstPort <= n && n <= a.cfg.LastPort {
+			requested[portKey(protocol, n)] = true
+		}
+	}
 	for r := range s.Scan("services", "", api.Key{}) {
 		if r.Namespace == namespace || r.Index.Deleting || r.Index.Fields.Get("spec.type") != string(corev1.ServiceTypeLoadBalancer) {
 			continue
@@ -76,9 +82,10 @@ func (a *Allocator) foreignBalancerPorts(s *store.Snapshot, namespace string) ma
 			continue
 		}
 		for _, p := range balancer.Spec.Ports {
-			if a.cfg.FirstPort <= p.Port && p.Port <= a.cfg.LastPort {
-				requested[portKey(p.Protocol, p.Port)] = true
-			}
+			add(p.Protocol, p.Port)
+		}
+		for _, p := range assignment.RecordedPorts(balancer) {
+			add(corev1.Protocol(p.Protocol), p.Number)
 		}
 	}
 	return requested

@@ -7,6 +7,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 func TestNoNodePortLeadsToAnotherNamespacesBalancer(t *testing.T) {
@@ -60,5 +62,29 @@ func TestNoNodePortLeadsToAnotherNamespacesBalancer(t *testing.T) {
 	})
 	if err := b.service(withNodePort("pool", 30005), nil); err != nil {
 		t.Errorf("while load balancers have addresses of their own: %v", err)
+	}
+}
+
+// TestNoNodePortIsInAnotherNamespacesStatus has load balancers that no longer ask for their ports, and could ask for them again.
+func TestNoNodePortIsInAnotherNamespacesStatus(t *testing.T) {
+	b := newBed(t)
+	b.put(service("served", func(s *corev1.Service) {
+		s.Namespace = "tenant"
+		s.Spec.Type = corev1.ServiceTypeLoadBalancer
+		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{Ports: []corev1.PortStatus{{Port: 30001, Protocol: "TCP"}}}}
+	}))
+	b.put(service("held", func(s *corev1.Service) {
+		s.Namespace = "tenant"
+		s.Spec.Type = corev1.ServiceTypeLoadBalancer
+		s.Status.Conditions = []metav1.Condition{{Type: messages.PortsHeldCondition, Message: "30002/TCP (IPv4)"}}
+	}))
+	for _, n := range []int32{30001, 30002} {
+		err := b.service(service("given", func(s *corev1.Service) {
+			s.Spec.Type = corev1.ServiceTypeNodePort
+			s.Spec.Ports[0].NodePort = n
+		}), nil)
+		if err == nil || !strings.Contains(err.Error(), "a load balancer") {
+			t.Errorf("port %d: got %v, want a refusal", n, err)
+		}
 	}
 }

@@ -133,8 +133,10 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 	case set.LoadBalancerAddresses != "":
 		now := time.Now().UTC().Truncate(time.Second)
 		results = planOwn(services, nodes, set.LoadBalancerAddresses, reserved, now, namedByGateways(s)...)
+		awaitAddresses(services, results)
 	default:
 		results = planNodes(services, usable(nodes), func(svc *corev1.Service, node string) bool { return serves(s, svc, node) }, reserved)
+		awaitPorts(services, results)
 	}
 	maps.DeleteFunc(c.reported, func(key api.Key, _ string) bool { _, ok := results[key]; return !ok })
 	unrecorded := c.record(ctx, s, reserved) // a Gateway's address is recorded before it is served

@@ -5,10 +5,12 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 func defaultService(s *corev1.Service) {
@@ -192,6 +194,7 @@ func dropByType(s, old *corev1.Service) {
 			is.LoadBalancerClass = nil
 		}
 		s.Status.LoadBalancer = corev1.LoadBalancerStatus{}
+		meta.RemoveStatusCondition(&s.Status.Conditions, messages.PortsHeldCondition) // the ports are free for others at once
 	}
 }
 

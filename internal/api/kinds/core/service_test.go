@@ -4,9 +4,11 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api/kinds/core"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 func service(spec string) string { return `{metadata: {name: a}, spec: {` + spec + `}}` }
@@ -175,6 +177,20 @@ func TestServiceKeepsWhatWasAllocated(t *testing.T) {
 	if obj.Spec.ClusterIP != "10.96.0.9" || len(obj.Spec.ClusterIPs) != 1 || obj.Spec.Ports[0].NodePort != 30002 ||
 		obj.Spec.Ports[1].NodePort != 0 {
 		t.Errorf("kept %+v", obj.Spec)
+	}
+}
+
+func TestFormerLoadBalancerHoldsNoPorts(t *testing.T) {
+	k := core.Service()
+	old := made(t, k, service(`type: LoadBalancer, ports: [{port: 80}]`)).(*corev1.Service)
+	old.Status.Conditions = []metav1.Condition{{Type: messages.PortsHeldCondition}}
+	obj := old.DeepCopy()
+	obj.Spec.Type = corev1.ServiceTypeNodePort
+
+	k.OnUpdate(obj, old)
+
+	if len(obj.Status.Conditions) > 0 {
+		t.Errorf("the conditions are %v, want none", obj.Status.Conditions)
 	}
 }
 
