@@ -37,25 +37,18 @@ const (
 // ports by numbers. A rule whose selectors match no pod is omitted, since it allows nothing. A policy beyond the limits
 // has no rules at all: it isolates its pods and allows nothing.
 func resolvePeers(s *store.Snapshot, p *networkingv1.NetworkPolicy) *networkingv1.NetworkPolicy {
-	out := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name, UID: p.UID}}
-	out.Spec = networkingv1.NetworkPolicySpec{PodSelector: p.Spec.PodSelector, PolicyTypes: p.Spec.PolicyTypes}
-	omit := func(format string, limit int) *networkingv1.NetworkPolicy {
-		out.Spec.Ingress = nil
-		out.Spec.Egress = nil
-		out.Annotations = map[string]string{assignment.RulesOmitted: fmt.Sprintf(format, limit)}
-		return out
-	}
 	if selectors(p) > maxSelectors {
-		return omit("it has more than %d selectors and named ports; merge rules, or split the policy", maxSelectors)
+		return omitRules(p, "it has more than %d selectors and named ports; merge rules, or split the policy", maxSelectors)
 	}
 	const tooLarge = "with the addresses of its peers it is larger than %d MiB; merge rules that have the same peers"
+	out := withoutRules(p)
 	size := 0
 	for _, r := range p.Spec.Ingress {
 		if peers, ok := peerAddresses(s, p.Namespace, r.From); ok {
 			resolved := networkingv1.NetworkPolicyIngressRule{Ports: r.Ports, From: peers}
 			size += resolved.Size()
 			if size > maxPolicyBytes {
-				return omit(tooLarge, maxPolicyBytes>>20)
+				return omitRules(p, tooLarge, maxPolicyBytes>>20)
 			}
 			out.Spec.Ingress = append(out.Spec.Ingress, resolved)
 		}
@@ -65,11 +58,25 @@ func resolvePeers(s *store.Snapshot, p *networkingv1.NetworkPolicy) *networkingv
 		for resolved := range egress(s, named, p.Namespace, r) {
 			size += resolved.Size()
 			if size > maxPolicyBytes {
-				return omit(tooLarge, maxPolicyBytes>>20)
+				return omitRules(p, tooLarge, maxPolicyBytes>>20)
 			}
 			out.Spec.Egress = append(out.Spec.Egress, resolved)
 		}
 	}
+	return out
+}
+
+func withoutRules(p *networkingv1.NetworkPolicy) *networkingv1.NetworkPolicy {
+	return &networkingv1.NetworkPolicy{
+		ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name, UID: p.UID},
+		Spec:       networkingv1.NetworkPolicySpec{PodSelector: p.Spec.PodSelector, PolicyTypes: p.Spec.PolicyTypes},
+	}
+}
+
+// omitRules returns a copy of the policy that allows nothing, and says which limit it exceeds.
+func omitRules(p *networkingv1.NetworkPolicy, format string, limit int) *networkingv1.NetworkPolicy {
+	out := withoutRules(p)
+	out.Annotations = map[string]string{assignment.RulesOmitted: fmt.Sprintf(format, limit)}
 	return out
 }
 
@@ -221,8 +228,11 @@ func peerPods(s *store.Snapshot, namespace string, peer networkingv1.NetworkPoli
 
 func hasAddress(r *api.Record) bool {
 	f := r.Index.Fields
-	return f.Get("status.podIP") != "" && f.Get("spec.hostNetwork") != "true" &&
-		!podstate.TerminalPhase(corev1.PodPhase(f.Get("status.phase")))
+	return f.Get("status.podIP") != "" && f.Get("spec.hostNetwork") != "true" && hasNotEnded(r)
+}
+
+func hasNotEnded(pod *api.Record) bool {
+	return !podstate.TerminalPhase(corev1.PodPhase(pod.Index.Fields.Get("status.phase")))
 }
 
 func peerNamespaces(s *store.Snapshot, namespace string, peer networkingv1.NetworkPolicyPeer) []string {

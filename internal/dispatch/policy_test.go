@@ -146,6 +146,51 @@ func TestLargePolicy(t *testing.T) {
 	}
 }
 
+// TestPoliciesOfANamespaceAreLimited has small policies that grow with the pods: by their peers here, by their named ports on the node.
+func TestPoliciesOfANamespaceAreLimited(t *testing.T) {
+	peers := []networkingv1.NetworkPolicyPeer{{PodSelector: &metav1.LabelSelector{}}}
+	named := []networkingv1.NetworkPolicyPort{{Port: new(intstr.FromString("http"))}}
+	for name, rules := range map[string][]networkingv1.NetworkPolicyIngressRule{
+		"peers":       slices.Repeat([]networkingv1.NetworkPolicyIngressRule{{From: peers}}, 1000),
+		"named ports": {{Ports: slices.Repeat(named, 100)}},
+	} {
+		c := newTracked(t)
+		for i := range 200 {
+			c.put(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: fmt.Sprint("p", i)},
+				Spec: corev1.PodSpec{NodeName: "n1"}, Status: corev1.PodStatus{PodIP: fmt.Sprint("10.244.0.", i)}})
+		}
+		c.put(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "b", Name: "p"}, Spec: corev1.PodSpec{NodeName: "n1"}})
+		put := func(namespace string, i int, rules []networkingv1.NetworkPolicyIngressRule) diff {
+			return c.put(&networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: fmt.Sprint("p", i)},
+				Spec: networkingv1.NetworkPolicySpec{Ingress: rules}})
+		}
+		lastHasRules := func(d diff) bool {
+			var p networkingv1.NetworkPolicy
+			if err := p.Unmarshal(d.put[len(d.put)-1].Bytes); err != nil {
+				t.Fatal(err)
+			}
+			return len(p.Spec.Ingress) > 0 && p.Annotations[assignment.RulesOmitted] == ""
+		}
+		for i := range 5 {
+			put("a", i, rules)
+		}
+		if lastHasRules(put("a", 5, rules)) {
+			t.Errorf("%s: the sixth policy has its rules", name)
+		}
+		if !lastHasRules(put("b", 0, []networkingv1.NetworkPolicyIngressRule{{Ports: named}})) {
+			t.Errorf("%s: the policy of another namespace has no rules", name)
+		}
+		var all diff
+		for i := range 5 {
+			key := api.Key{Resource: policyResource, Namespace: "a", Name: fmt.Sprint("p", i)}
+			all.put = append(all.put, c.commit(store.Change{Op: store.Delete, Key: key}).put...)
+		}
+		if len(all.put) == 0 || all.put[len(all.put)-1].Name != "p5" || !lastHasRules(all) {
+			t.Errorf("%s: the sixth policy has no rules after the others were deleted", name)
+		}
+	}
+}
+
 // TestMessagesAreBounded checks that a large object has a message of its own, and that removals are split too.
 func TestMessagesAreBounded(t *testing.T) {
 	c := newTracked(t)
