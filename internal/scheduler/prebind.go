@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/base/guard"
 	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -130,7 +131,11 @@ func (l *loop) prepared(ctx context.Context, p *preparing) {
 	if !p.written {
 		return
 	}
-	ready, err := l.view.allReady(p)
+	ready := false
+	err := guard.Call(l.log, func() (err error) {
+		ready, err = l.view.allReady(p)
+		return err
+	})
 	if err != nil {
 		l.unprepared(ctx, p, err)
 	}

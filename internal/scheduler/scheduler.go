@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/guard"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
@@ -103,7 +104,7 @@ func (s *Scheduler) term(ctx context.Context) error {
 	s.Metrics.queue.Store(l.queue)
 	defer s.Metrics.queue.CompareAndSwap(l.queue, nil)
 	l.all.Go(func() { l.follow(watching, w) })
-	err = l.run(ctx, snap)
+	err = guard.Call(s.log, func() error { return l.run(ctx, snap) }) // the next term starts with a new view
 	cancel()
 	w.Stop()
 	l.drain()
@@ -240,15 +241,19 @@ func (l *loop) take(ctx context.Context, events []store.Event) {
 	l.taken <- struct{}{}
 }
 
-// change processes one change of the store.
+// change processes one change of the store. It skips an object that causes a panic, which would recur in every term.
 func (l *loop) change(e store.Event) hint {
-	h, err := l.view.Apply(l.codec, e)
+	h := helpsNone
+	err := guard.Call(l.log, func() (err error) {
+		h, err = l.view.Apply(l.codec, e)
+		if err == nil && e.Key().Resource == "pods" {
+			l.pod(e, time.Now())
+		}
+		return err
+	})
 	if err != nil {
-		l.log.Error("decode object for scheduling failed", "key", e.Key().String(), "err", err)
+		l.log.Error("read object for scheduling failed", "key", e.Key().String(), "err", err)
 		return helpsNone
-	}
-	if e.Key().Resource == "pods" {
-		l.pod(e, time.Now())
 	}
 	return h
 }
@@ -329,6 +334,30 @@ func (l *loop) scheduleOne(ctx context.Context) {
 		l.queue.move(w, unschedulable, now)
 		return
 	}
+	err := guard.Call(l.log, func() error {
+		l.schedule(ctx, w, pod, now)
+		return nil
+	})
+	if err != nil {
+		l.setAside(ctx, w, pod, err)
+	}
+}
+
+// setAside treats a pod whose attempt has panicked as unschedulable, and frees what the attempt has taken.
+func (l *loop) setAside(ctx context.Context, w *waiting, pod *corev1.Pod, err error) {
+	uid := w.record.UID
+	now := time.Now()
+	l.log.Error("schedule pod failed", "pod", pod.Namespace+"/"+pod.Name, "err", err)
+	l.forget(uid)
+	l.unassume(uid, now)
+	l.queue.helped(l.view.release(uid, ""), now)
+	w.helpedBy = helpsNone
+	l.queue.move(w, unschedulable, now)
+	l.refuse(ctx, pod, corev1.PodReasonSchedulerError, err.Error())
+}
+
+// schedule makes one attempt to find a node for a pod that was taken from the queue.
+func (l *loop) schedule(ctx context.Context, w *waiting, pod *corev1.Pod, now time.Time) {
 	if len(pod.Spec.SchedulingGates) > 0 || awaitsTemplate(pod) {
 		// No attempt was made.
 		w.tries = 0
@@ -376,7 +405,7 @@ func (l *loop) bind(ctx context.Context, pod *corev1.Pod, node string) {
 func (l *loop) write(do func() error, process func(error)) {
 	l.inFlight++
 	go func() {
-		err := do()
+		err := guard.Call(l.log, do)
 		l.results <- func() { process(err) }
 	}()
 }
