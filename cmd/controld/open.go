@@ -204,7 +204,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Log:       d.log,
 	})
 	d.backups = d.newBackupScheduler()
-	d.routes = routefeed.New(d.raft)
+	d.routes = routefeed.New(d.raft, d.log)
 	d.status = d.newStatus()
 }
 

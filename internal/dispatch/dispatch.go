@@ -112,7 +112,7 @@ func New(cfg Config) *Server {
 		cfg: cfg, sessions: map[string]*session{}, entered: make(chan struct{}), seen: map[string]time.Time{},
 		rules: map[string]*rules{},
 	}
-	s.router = &router{store: cfg.Store, encoder: &s.encoder}
+	s.router = &router{store: cfg.Store, encoder: &s.encoder, log: s.cfg.Log}
 	return s
 }
 

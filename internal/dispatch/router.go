@@ -3,11 +3,13 @@ package dispatch
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"slices"
 	"sync"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/guard"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/store"
@@ -21,6 +23,7 @@ const maxBatches = 4096
 type router struct {
 	store   store.Store
 	encoder *assignment.Encoder
+	log     *slog.Logger
 
 	mu      sync.Mutex
 	inboxes map[string][]*inbox // by node
@@ -93,7 +96,7 @@ func (r *router) startLocked(ctx context.Context) error {
 	r.stop = func() { w.Stop(); running.Wait() }
 	running.Go(func() {
 		defer w.Stop()
-		err := r.follow(ctx, w, inboxes)
+		err := guard.Call(r.log, func() error { return r.follow(ctx, w, inboxes) })
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if len(inboxes) > 0 { // the watch has failed; the next subscriber starts a new watch

@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/guard"
 )
 
 // atOnce bounds how many statuses of one node are stored concurrently. Concurrent writes share Raft
@@ -121,7 +122,7 @@ func (r *reports) storeNode(ctx context.Context) (more bool) {
 	r.mu.Unlock()
 	limited, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	err := r.se.writer.ReportNode(limited, report)
+	err := guard.Call(r.se.s.cfg.Log, func() error { return r.se.writer.ReportNode(limited, report) })
 	if err != nil {
 		r.se.s.cfg.Log.Warn("store node status failed", "node", r.se.node, "err", err)
 	}
@@ -161,7 +162,7 @@ func (r *reports) storeEvents(ctx context.Context) (more bool) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	if err := r.se.writer.PutEvents(ctx, batch); err != nil {
+	if err := guard.Call(r.se.s.cfg.Log, func() error { return r.se.writer.PutEvents(ctx, batch) }); err != nil {
 		r.se.s.cfg.Log.Warn("store node events failed", "node", r.se.node, "err", err)
 	}
 	return true
@@ -217,7 +218,7 @@ func (r *reports) store(ctx context.Context, m *internalv1.PodStatus) bool {
 	}
 	limited, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	err := r.write(limited, m)
+	err := guard.Call(r.se.s.cfg.Log, func() error { return r.write(limited, m) })
 	log := r.se.s.cfg.Log.With("node", r.se.node, "pod", m.GetNamespace()+"/"+m.GetName(), "err", err)
 	switch {
 	case err == nil, errors.Is(err, apierr.ErrNotFound):

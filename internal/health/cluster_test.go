@@ -105,7 +105,7 @@ func newTestCluster(t *testing.T, receiver string) *testCluster {
 	c.status = &health.Server{
 		Store:        electedStore{c.store, c.machines},
 		Nodes:        c.machines,
-		Routes:       routefeed.New(c.store).Compiled,
+		Routes:       routefeed.New(c.store, slog.New(slog.DiscardHandler)).Compiled,
 		Members:      c.machines.memberList,
 		CheckRestore: c.history().CheckRestore,
 		Ask:          c.machines.ask,

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/guard"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
@@ -201,7 +202,7 @@ func (l *loop) startLocked(ctx context.Context, t task) {
 	l.running[t.id] = t
 	l.tasks.Go(func() {
 		defer t.cancel(nil)
-		l.finish(ctx, t, t.run(ctx))
+		l.finish(ctx, t, guard.Call(l.Log, func() error { return t.run(ctx) }))
 	})
 }
 

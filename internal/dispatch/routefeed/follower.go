@@ -2,9 +2,11 @@ package routefeed
 
 import (
 	"context"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 
+	"github.com/wherry-project/wherry/internal/base/guard"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
@@ -50,7 +52,7 @@ type follower struct {
 }
 
 // follow starts a follower at a snapshot.
-func follow(ctx context.Context, source Source, snap *store.Snapshot) (*follower, error) {
+func follow(ctx context.Context, source Source, snap *store.Snapshot, log *slog.Logger) (*follower, error) {
 	f := &follower{}
 	f.state.Store(&state{replaced: make(chan struct{})})
 	if err := f.compileLocked(snap); err != nil {
@@ -68,7 +70,7 @@ func follow(ctx context.Context, source Source, snap *store.Snapshot) (*follower
 	running.Go(func() {
 		defer w.Stop()
 		for ctx.Err() == nil {
-			if err := f.next(ctx, source, w); err != nil {
+			if err := guard.Call(log, func() error { return f.next(ctx, source, w) }); err != nil {
 				cancel(err)
 			}
 		}

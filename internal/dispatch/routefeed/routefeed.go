@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -26,6 +27,7 @@ type Source interface {
 // Feed serves routing.FeedPath. It is safe for concurrent use.
 type Feed struct {
 	source Source
+	log    *slog.Logger
 
 	mu       sync.Mutex
 	follower *follower // nil without clients
@@ -35,7 +37,7 @@ type Feed struct {
 }
 
 // New returns a Feed.
-func New(source Source) *Feed { return &Feed{source: source} }
+func New(source Source, log *slog.Logger) *Feed { return &Feed{source: source, log: log} }
 
 // Serve passes the lines of one client to send, until ctx ends or an error occurs. The first line includes every write that was
 // acknowledged before the call, so a client that changes members never returns to older routes.
@@ -100,7 +102,7 @@ func (f *Feed) join(ctx context.Context, snap *store.Snapshot) (*follower, error
 	defer f.mu.Unlock()
 	var err error
 	if f.follower == nil || f.follower.cause() != nil {
-		f.follower, err = follow(context.WithoutCancel(ctx), f.source, snap) // the follower outlives its first client
+		f.follower, err = follow(context.WithoutCancel(ctx), f.source, snap, f.log) // the follower outlives its first client
 	} else {
 		err = f.follower.reach(snap)
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,6 +23,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/guard"
 	"github.com/wherry-project/wherry/internal/dispatch/routefeed"
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/store"
@@ -34,6 +36,7 @@ type member struct {
 	t       testing.TB
 	feed    *routefeed.Feed
 	cutOff  atomic.Bool
+	faulty  atomic.Bool // the follower panics
 	watches atomic.Int32
 	// stalled delays the follower while it is full.
 	stalled chan struct{}
@@ -41,13 +44,16 @@ type member struct {
 
 func newMember(t testing.TB) *member {
 	m := &member{Local: store.NewLocal(api.NewCodec(kinds.Table(), 16<<20)), t: t, stalled: make(chan struct{}, 1)}
-	m.feed = routefeed.New(m)
+	m.feed = routefeed.New(m, slog.New(slog.DiscardHandler))
 	m.put(&networkingv1.IngressClass{}, `{metadata: {name: wherry}, spec: {controller: wherry.dev/ingress}}`)
 	return m
 }
 
 func (m *member) Snapshot(ctx context.Context, at store.At) (*store.Snapshot, error) {
 	if at.Level != store.Linearizable {
+		if m.faulty.Load() {
+			panic("a fault in the follower")
+		}
 		m.stalled <- struct{}{}
 		<-m.stalled
 	} else if m.cutOff.Load() {
@@ -186,6 +192,19 @@ func TestExternalAuthFollowsNetworksAndPolicies(t *testing.T) {
 		c.expect("a policy", m.put(&networkingv1.NetworkPolicy{}, `{metadata: {name: p, namespace: auth}}`), 1, 0)
 		if c.config.Hosts[routing.AnyHost].Default.Unavailable == "" {
 			t.Error("the route is available")
+		}
+	})
+}
+
+func TestPanicEndsOnlyTheFeed(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		m := newMember(t)
+		c := m.connect()
+		c.read()
+		m.faulty.Store(true)
+		m.service("a")
+		if err := <-c.ended; !errors.Is(err, guard.ErrPanic) {
+			t.Errorf("the feed ended with %v, want %v", err, guard.ErrPanic)
 		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"log/slog"
 	"path"
 	"slices"
 	"strings"
@@ -153,7 +154,7 @@ func (c *cluster) keyPair(name, host string, year int) {
 func (c *cluster) as(r rights) wherryv1.RoutesClient {
 	server := &routelist.Server{
 		Store:     c.store,
-		Compiled:  routefeed.New(c.store).Compiled,
+		Compiled:  routefeed.New(c.store, slog.New(slog.DiscardHandler)).Compiled,
 		Identify:  func(context.Context) (api.User, error) { return api.User{Name: "ann"}, nil },
 		Authorize: r.authorize,
 	}

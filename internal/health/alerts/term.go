@@ -12,6 +12,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/guard"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/health/problems"
@@ -182,7 +183,7 @@ func (t *term) next(receiver string, grace time.Duration, attempts int) (*messag
 func (t *term) deliver(ctx context.Context, receiver string, secret *corev1.Secret, m *message) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), StopTimeout)
 	defer cancel()
-	t.recordResult(receiver, t.send(ctx, secret, m))
+	t.recordResult(receiver, guard.Call(t.Log, func() error { return t.send(ctx, secret, m) }))
 	t.save(ctx)
 }
 

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math/big"
 	"os"
@@ -111,7 +112,7 @@ func broken(t *testing.T, patches ...patch) *Report {
 
 func observedIn(cluster patch) Observations {
 	observed := decodeAs[Observations](cluster["observed"])
-	observed.Routes = routefeed.New(nil).Compiled
+	observed.Routes = routefeed.New(nil, slog.New(slog.DiscardHandler)).Compiled
 	return observed
 }
 

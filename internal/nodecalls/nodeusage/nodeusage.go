@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/guard"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -79,6 +80,16 @@ func askAll[A any](
 	defer cancel()
 	places := make(chan struct{}, usageAtOnce)
 	var mu sync.Mutex
+	askNode := func(node string) error {
+		answer, err := call(ctx, s.nodes.ClientFor(node, share))
+		if err != nil {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		visit(node, answer)
+		return nil
+	}
 	var group sync.WaitGroup
 	for _, node := range nodes {
 		if !s.nodes.Connected(node) {
@@ -87,14 +98,9 @@ func askAll[A any](
 		places <- struct{}{}
 		group.Go(func() {
 			defer func() { <-places }()
-			answer, err := call(ctx, s.nodes.ClientFor(node, share))
-			if err != nil {
+			if err := guard.Call(s.log, func() error { return askNode(node) }); err != nil {
 				s.log.Debug("node did not report its resource usage", "node", node, "err", err)
-				return
 			}
-			mu.Lock()
-			defer mu.Unlock()
-			visit(node, answer)
 		})
 	}
 	group.Wait()
