@@ -159,7 +159,10 @@ func (c *controller) report(ctx context.Context, d *appsv1.Deployment, status ap
 // example because a ReplicaSet with another template has the name and the next
 // name must be tried.
 func (c *controller) create(ctx context.Context, s *store.Snapshot, d *appsv1.Deployment, do actions) (done bool, err error) {
-	_, err = c.write.Create(ctx, do.create.DeepCopy())
+	err = kind.CheckSelects(d, do.create)
+	if err == nil {
+		_, err = c.write.Create(ctx, do.create.DeepCopy())
+	}
 	switch {
 	case err == nil:
 		return false, nil

@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/labelselector"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/reconcile/owner"
 	"github.com/wherry-project/wherry/internal/store"
@@ -48,6 +49,15 @@ func Claim[T, C api.Object](ctx context.Context, w reconcile.Writer, k Kind[T], 
 		}
 	}
 	return mine, nil
+}
+
+// CheckSelects returns an error if a controller does not select an object that it is about to create. It would release that
+// object and create another, without end. Validation covers only the template's labels, to which controllers add their own.
+func (k Kind[T]) CheckSelects(controller T, child api.Object) error {
+	if !labelselector.Matches(k.Selector(controller), child.GetLabels()) {
+		return errors.New("spec.selector does not match the labels that the controller adds to the template; select by other labels")
+	}
+	return nil
 }
 
 // track adds the kind's finalizer, if it has one.

@@ -107,6 +107,10 @@ func (s *Sync[T]) record(ctx context.Context, number int64, collisions *int32) (
 			Data: runtime.RawExtension{Raw: data}, Revision: number,
 		}
 		delete(r.Annotations, rollback.RecordAnnotation)
+		if err := s.kind.CheckSelects(s.Object, r); err != nil {
+			s.events.Event(s.Object, corev1.EventTypeWarning, "FailedCreate", err.Error())
+			return nil, collisions, err
+		}
 		obj, err := s.write.Create(ctx, r)
 		if err == nil {
 			return obj.(*appsv1.ControllerRevision), collisions, nil

@@ -69,7 +69,6 @@ func (a *archive) history(image string, collisions *int32) ([]*appsv1.Controller
 func imaged(image string) *appsv1.ReplicaSet {
 	rs := set(1, 0)
 	rs.Annotations = map[string]string{"kubernetes.io/change-cause": "because"}
-	rs.Spec.Selector = &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}
 	rs.Spec.Template.Spec.Containers = []corev1.Container{{Name: "c", Image: image}}
 	return rs
 }

@@ -98,6 +98,9 @@ func (s *Sync[T]) Create(
 }
 
 func (s *Sync[T]) create(ctx context.Context, p *corev1.Pod, before []func(context.Context, *corev1.Pod) error) (api.Object, error) {
+	if err := s.kind.CheckSelects(s.Object, p); err != nil {
+		return nil, err
+	}
 	for _, f := range before {
 		if err := f(ctx, p); err != nil {
 			return nil, err

@@ -24,6 +24,7 @@ func set(replicas, minReady int32) *appsv1.ReplicaSet {
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "web", Generation: 3},
 		Spec: appsv1.ReplicaSetSpec{
 			Replicas: &replicas, MinReadySeconds: minReady,
+			Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}},
 			Template: corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": "web", "v": "1"},
 				Annotations: map[string]string{"a": "b"}, Finalizers: []string{"example.com/f"}}},
 		},
