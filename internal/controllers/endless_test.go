@@ -7,6 +7,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/store"
@@ -47,4 +48,16 @@ func TestNothingIsCreatedOutsideTheSelector(t *testing.T) {
 			expectAtMost(c, tt.resource, 1)
 		})
 	}
+}
+
+func TestTemplateThatJSONChangesHasOneRevision(t *testing.T) {
+	c := newCluster(t, nil)
+	c.node("n1")
+	c.make(&appsv1.DaemonSet{}, `{metadata: {name: odd, namespace: default}, spec: {selector: {matchLabels: {app: odd}},
+		template: {metadata: {labels: {app: odd}}, spec: {containers: [{name: c, image: a}]}}}}`)
+	daemonsRun(c, "odd", "a", "n1")
+	change(c, daemons, "default", "odd", func(d *appsv1.DaemonSet) {
+		d.Spec.Template.ManagedFields = []metav1.ManagedFieldsEntry{{FieldsV1: metav1.NewFieldsV1(`{"f:b":{},"f:a":{}}`)}}
+	})
+	expectAtMost(c, revisions, 2)
 }

@@ -60,10 +60,14 @@ func (s *Sync[T]) History(ctx context.Context, collisions *int32) ([]*appsv1.Con
 	if len(history) > 0 {
 		next = history[len(history)-1].Revision + 1
 	}
+	current, err := asRecorded(s.kind.Template(s.Object))
+	if err != nil {
+		return nil, collisions, fmt.Errorf("encode the template: %w", err)
+	}
 	for i, r := range slices.Backward(history) {
 		t, err := rollback.RevisionTemplate(r)
 		switch {
-		case err != nil || !equality.Semantic.DeepEqual(t, s.kind.Template(s.Object)):
+		case err != nil || !equality.Semantic.DeepEqual(t, current):
 			continue // a revision that cannot be read holds another template
 		case i == len(history)-1:
 			return history, collisions, nil
@@ -125,6 +129,16 @@ func (s *Sync[T]) record(ctx context.Context, number int64, collisions *int32) (
 		}
 		collisions = &n
 	}
+}
+
+// asRecorded returns a template as it is read back from a revision. JSON does not preserve everything, such as the order of keys
+// in managedFields, and a template that equals none of its revisions would get new ones without end.
+func asRecorded(t *corev1.PodTemplateSpec) (*corev1.PodTemplateSpec, error) {
+	data, err := patchOf(t)
+	if err != nil {
+		return nil, err
+	}
+	return rollback.RevisionTemplate(&appsv1.ControllerRevision{Data: runtime.RawExtension{Raw: data}})
 }
 
 // patchOf returns the data of a revision: a strategic merge patch that replaces the template. kubectl
