@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/budget"
@@ -81,7 +82,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	if len(pods) == 0 {
 		c.events.Event(b, corev1.EventTypeNormal, "NoPods", "No matching pods found")
 	}
-	found, err := count(b, pods, func(p *corev1.Pod) (*scale, error) { return scaleOf(ctx, s, p) }, time.Now())
+	known := scales{}
+	found, err := count(b, pods, func(p *corev1.Pod) (*scale, error) { return scaleOf(ctx, s, p, known) }, time.Now())
 	if err != nil {
 		c.events.Event(b, corev1.EventTypeWarning, "CalculateExpectedPodCountFailed",
 			fmt.Sprintf("Failed to calculate the number of expected pods: %v", err))
@@ -128,7 +130,7 @@ func unknown(s policyv1.PodDisruptionBudgetStatus, why error, now time.Time) pol
 
 // scaleOf returns the scale of a pod's controller, or nil if there is no scale. Pods of a Deployment
 // use the scale of the Deployment, not of the ReplicaSet.
-func scaleOf(ctx context.Context, s *store.Snapshot, p *corev1.Pod) (*scale, error) {
+func scaleOf(ctx context.Context, s *store.Snapshot, p *corev1.Pod, known scales) (*scale, error) {
 	const maxDepth = 2 // the pod's controller and its Deployment; users can also write a cycle of owners
 	var found *scale
 	ref := metav1.GetControllerOf(p)
@@ -144,19 +146,35 @@ func scaleOf(ctx context.Context, s *store.Snapshot, p *corev1.Pod) (*scale, err
 		} else if err != nil {
 			return nil, err
 		}
-		shown, err := k.FromStored(ctx, obj)
-		if err == nil {
-			err = k.CheckReplicas(shown)
-		}
+		found, err = known.read(ctx, k, obj)
 		if err != nil {
 			return nil, err
 		}
-		spec, _ := k.Scale.Get(shown)
-		found = &scale{obj.GetUID(), spec.Replicas}
 		ref = metav1.GetControllerOf(obj)
 		if ref != nil && ref.Kind != "Deployment" {
 			break
 		}
 	}
 	return found, nil
+}
+
+// scales holds the scales that one reconciliation has read, by UID. Reading a scale parses the selector, which is too slow to
+// repeat for each pod.
+type scales map[types.UID]*scale
+
+func (s scales) read(ctx context.Context, k *api.Kind, obj api.Object) (*scale, error) {
+	uid := obj.GetUID()
+	if known := s[uid]; known != nil {
+		return known, nil
+	}
+	shown, err := k.FromStored(ctx, obj)
+	if err != nil {
+		return nil, err
+	}
+	if err := k.CheckReplicas(shown); err != nil {
+		return nil, err
+	}
+	spec, _ := k.Scale.Get(shown)
+	s[uid] = &scale{uid, spec.Replicas}
+	return s[uid], nil
 }

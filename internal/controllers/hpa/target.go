@@ -89,22 +89,44 @@ func podsOf(
 	if err != nil {
 		return nil, nil, err
 	}
+	// Reading a target parses its selector, which is too slow to repeat for each of its autoscalers.
+	overlaps := map[targetName]bool{}
 	for _, other := range all {
 		if other.UID == h.UID {
 			continue
 		}
-		o, err := targetOf(ctx, s, other)
-		if err != nil || o.selectorErr != nil {
-			continue // that autoscaler scales nothing
+		if err := ctx.Err(); err != nil {
+			return nil, nil, err
 		}
-		for _, p := range pods {
-			if o.selector.Matches(labels.Set(p.Labels)) {
-				others = append(others, other.Namespace+"/"+other.Name)
-				break
-			}
+		name := targetNameOf(other)
+		if _, known := overlaps[name]; !known {
+			overlaps[name] = scalesAny(ctx, s, other, pods)
+		}
+		if overlaps[name] {
+			others = append(others, other.Namespace+"/"+other.Name)
 		}
 	}
 	return pods, others, nil
+}
+
+// targetName identifies a target in a namespace, whichever version a reference names.
+type targetName struct {
+	kind schema.GroupKind
+	name string
+}
+
+func targetNameOf(h *autoscalingv2.HorizontalPodAutoscaler) targetName {
+	ref := h.Spec.ScaleTargetRef
+	return targetName{schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind).GroupKind(), ref.Name}
+}
+
+// scalesAny reports whether the target of an autoscaler selects one of the pods.
+func scalesAny(ctx context.Context, s *store.Snapshot, h *autoscalingv2.HorizontalPodAutoscaler, pods []*corev1.Pod) bool {
+	t, err := targetOf(ctx, s, h)
+	if err != nil || t.selectorErr != nil {
+		return false
+	}
+	return slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return t.selector.Matches(labels.Set(p.Labels)) })
 }
 
 // usage returns the measured resource usage of the target's pods by name. An installed resource metrics

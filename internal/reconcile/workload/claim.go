@@ -9,7 +9,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -103,10 +102,7 @@ func (k Kind[T]) Children(resource string) reconcile.Input {
 
 // selecting returns the objects whose selector matches an orphan.
 func (k Kind[T]) selecting(s *store.Snapshot, orphan api.Object) []reconcile.Key {
-	return k.Where(s, orphan.GetNamespace(), func(obj T) bool {
-		sel, err := metav1.LabelSelectorAsSelector(k.Selector(obj))
-		return err == nil && sel.Matches(labels.Set(orphan.GetLabels()))
-	})
+	return k.Where(s, orphan.GetNamespace(), func(obj T) bool { return labelselector.Matches(k.Selector(obj), orphan.GetLabels()) })
 }
 
 // Where returns the objects of the kind that match accepts; an empty namespace means all namespaces.
