@@ -161,11 +161,10 @@ func (in *inventory) missingClass(claim *resourcev1.ResourceClaim) string {
 // allocator returns deviceNeeds.allocate for one decision.
 func (in *inventory) allocator(ctx context.Context) func(*corev1.Node, []*resourcev1.ResourceClaim) ([]resourcev1.AllocationResult, error) {
 	var allocator structured.Allocator
-	classes := &timedClasses{deviceClasses: in.classes}
 	end := time.Now().Add(searchPerPod)
 	return func(node *corev1.Node, claims []*resourcev1.ResourceClaim) ([]resourcev1.AllocationResult, error) {
 		if allocator == nil {
-			made, err := structured.NewAllocator(ctx, allocatorFeatures, in.inUse(), classes, in.published(), expression.DeviceSelectors())
+			made, err := structured.NewAllocator(ctx, allocatorFeatures, in.inUse(), in.classes, in.published(), expression.DeviceSelectors())
 			if err != nil {
 				return nil, err
 			}
@@ -173,23 +172,8 @@ func (in *inventory) allocator(ctx context.Context) func(*corev1.Node, []*resour
 		}
 		ctx, cancel := context.WithTimeout(ctx, min(searchPerNode, time.Until(end)))
 		defer cancel()
-		classes.expired = ctx.Err
-		return allocator.Allocate(ctx, node, claims)
+		return allocateInTime(ctx, allocator, node, claims)
 	}
-}
-
-// timedClasses ends a search between two requests. Before the allocator first checks its context, it evaluates the selectors of
-// every request for all devices (allocationMode: All). But it looks up each request's class first.
-type timedClasses struct {
-	deviceClasses
-	expired func() error
-}
-
-func (c *timedClasses) Get(name string) (*resourcev1.DeviceClass, error) {
-	if err := c.expired(); err != nil {
-		return nil, err
-	}
-	return c.deviceClasses.Get(name)
 }
 
 // claimedOn returns the classes of the extended resources that the pod gets through a new claim on a node. A device plug-in

@@ -3,13 +3,16 @@ package scheduler
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
+	"k8s.io/dynamic-resource-allocation/structured"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
+	"github.com/wherry-project/wherry/internal/api/expression"
 )
 
 // A pod can name thousands of claims. The selector fails if it is evaluated, which must not happen after the deadline.
@@ -23,6 +26,45 @@ func TestSearchForDevicesEndsBetweenRequests(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 0)
 	defer cancel()
 	_, err := in.allocator(ctx)(object[corev1.Node](t, `{metadata: {name: a}}`), []*resourcev1.ResourceClaim{claim})
+	if !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("the search ends with %v, want the deadline's error", err)
+	}
+}
+
+// countdown is a context that expires after a number of checks.
+type countdown struct {
+	context.Context
+	checks int
+}
+
+func (c *countdown) Err() error {
+	c.checks--
+	if c.checks < 0 {
+		return context.DeadlineExceeded
+	}
+	return nil
+}
+
+// The selector rejects 100 devices and fails on the last device, which the search must not reach.
+func TestSearchForDevicesEndsBetweenDevices(t *testing.T) {
+	in := newInventory()
+	in.classes[api.Key{Resource: deviceclaims.Classes, Name: "gpu"}] = &resourcev1.DeviceClass{}
+	slice := object[resourcev1.ResourceSlice](t, `{spec: {driver: d, nodeName: a, pool: {name: a, resourceSliceCount: 1}}}`)
+	for i := range 100 {
+		device := object[resourcev1.Device](t, fmt.Sprintf(`{name: gpu%d, attributes: {fits: {bool: false}}}`, i))
+		slice.Spec.Devices = append(slice.Spec.Devices, *device)
+	}
+	slice.Spec.Devices = append(slice.Spec.Devices, resourcev1.Device{Name: "last"})
+	claim := object[resourcev1.ResourceClaim](t, `{spec: {devices: {requests: [{name: r, exactly: {deviceClassName: gpu,
+		allocationMode: ExactCount, count: 1, selectors: [{cel: {expression: 'device.attributes["d"].fits'}}]}}]}}}`)
+	published := []*resourcev1.ResourceSlice{slice}
+	cache := expression.DeviceSelectors()
+	allocator, err := structured.NewAllocator(t.Context(), allocatorFeatures, in.inUse(), in.classes, published, cache)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx := &countdown{Context: context.WithoutCancel(t.Context()), checks: 50}
+	_, err = allocateInTime(ctx, allocator, object[corev1.Node](t, `{metadata: {name: a}}`), []*resourcev1.ResourceClaim{claim})
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("the search ends with %v, want the deadline's error", err)
 	}
