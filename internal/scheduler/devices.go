@@ -25,6 +25,10 @@ const (
 	searchPerPod  = 10 * time.Second
 )
 
+// maxPendingClaims limits the claims of one search. The allocator recurses for each request and device, which takes up to 114 KB of
+// stack for a claim. A stack above 512 MiB ends the process.
+const maxPendingClaims = 500
+
 // allocatorFeatures are the features that Kubernetes enables by default.
 var allocatorFeatures = structured.Features{
 	AdminAccess:             true,
@@ -91,6 +95,9 @@ func (in *inventory) needsOf(ctx context.Context, w *podInfo) (*deviceNeeds, str
 		if missing := in.addClaim(n, use); missing != "" {
 			return nil, missing
 		}
+	}
+	if len(n.pending) > maxPendingClaims {
+		return nil, fmt.Sprintf("the pod has more than %d resource claims that are not allocated", maxPendingClaims)
 	}
 	for name, count := range w.request.other {
 		class := deviceclaims.ClassFor(name, maps.Values(in.classes))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -67,5 +68,22 @@ func TestSearchForDevicesEndsBetweenDevices(t *testing.T) {
 	_, err = allocateInTime(ctx, allocator, object[corev1.Node](t, `{metadata: {name: a}}`), []*resourcev1.ResourceClaim{claim})
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("the search ends with %v, want the deadline's error", err)
+	}
+}
+
+func TestTooManyClaimsAreNotSearched(t *testing.T) {
+	in := newInventory()
+	pod := &corev1.Pod{}
+	for i := range maxPendingClaims + 1 {
+		name := fmt.Sprint("c", i)
+		in.claims[deviceclaims.Key("", name)] = &resourcev1.ResourceClaim{}
+		pod.Spec.ResourceClaims = append(pod.Spec.ResourceClaims, corev1.PodResourceClaim{Name: name, ResourceClaimName: &name})
+	}
+	if _, reason := in.needsOf(t.Context(), podInfoOf(pod)); !strings.Contains(reason, "more than 500") {
+		t.Errorf("the reason for 501 claims is %q, want one that names the limit", reason)
+	}
+	pod.Spec.ResourceClaims = pod.Spec.ResourceClaims[:maxPendingClaims]
+	if _, reason := in.needsOf(t.Context(), podInfoOf(pod)); reason != "" {
+		t.Errorf("500 claims are refused: %s", reason)
 	}
 }
