@@ -51,6 +51,8 @@ type deviceNeeds struct {
 	extended map[corev1.ResourceName]string
 	// allocate searches devices for claims. It returns nothing if the node has no suitable devices.
 	allocate func(node *corev1.Node, claims []*resourcev1.ResourceClaim) ([]resourcev1.AllocationResult, error)
+	// deadline ends the search on all nodes.
+	deadline time.Time
 	plans    map[string]*devicePlan // by node
 	// failure is an error in a claim or a class, which makes the pod unschedulable on all nodes.
 	failure error
@@ -105,7 +107,8 @@ func (in *inventory) needsOf(ctx context.Context, w *podInfo) (*deviceNeeds, str
 			n.extended[name] = class.Name
 		}
 	}
-	n.allocate = in.allocator(ctx)
+	n.deadline = time.Now().Add(searchPerPod)
+	n.allocate = in.allocator(ctx, n.deadline)
 	return n, ""
 }
 
@@ -166,9 +169,10 @@ func (in *inventory) missingClass(claim *resourcev1.ResourceClaim) string {
 }
 
 // allocator returns deviceNeeds.allocate for one decision.
-func (in *inventory) allocator(ctx context.Context) func(*corev1.Node, []*resourcev1.ResourceClaim) ([]resourcev1.AllocationResult, error) {
+func (in *inventory) allocator(
+	ctx context.Context, deadline time.Time,
+) func(*corev1.Node, []*resourcev1.ResourceClaim) ([]resourcev1.AllocationResult, error) {
 	var allocator structured.Allocator
-	end := time.Now().Add(searchPerPod)
 	return func(node *corev1.Node, claims []*resourcev1.ResourceClaim) ([]resourcev1.AllocationResult, error) {
 		if allocator == nil {
 			made, err := structured.NewAllocator(ctx, allocatorFeatures, in.inUse(), in.classes, in.published(), expression.DeviceSelectors())
@@ -177,7 +181,7 @@ func (in *inventory) allocator(ctx context.Context) func(*corev1.Node, []*resour
 			}
 			allocator = made
 		}
-		ctx, cancel := context.WithTimeout(ctx, min(searchPerNode, time.Until(end)))
+		ctx, cancel := context.WithTimeout(ctx, min(searchPerNode, time.Until(deadline)))
 		defer cancel()
 		return allocateInTime(ctx, allocator, node, claims)
 	}
@@ -209,14 +213,18 @@ func (n *deviceNeeds) search(on *nodeState) *devicePlan {
 		}
 		p.grants = append(p.grants, &grant{claim: claim, allocation: claim.Status.Allocation})
 	}
+	classes := n.claimedOn(on)
+	if len(n.pending) == 0 && len(classes) == 0 {
+		return p
+	}
+	if time.Now().After(n.deadline) { // before ExtendedClaim, whose time is quadratic in the containers
+		return &devicePlan{reason: messages.DeviceSearchTimedOut}
+	}
 	pending := slices.Clone(n.pending)
-	if classes := n.claimedOn(on); len(classes) > 0 {
+	if len(classes) > 0 {
 		claim, status := deviceclaims.ExtendedClaim(n.pod, classes)
 		pending = append(pending, claim)
 		p.extended = status
-	}
-	if len(pending) == 0 {
-		return p
 	}
 	results, err := n.allocate(on.node, pending)
 	switch {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
@@ -14,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/expression"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // A pod can name thousands of claims. The selector fails if it is evaluated, which must not happen after the deadline.
@@ -26,7 +28,8 @@ func TestSearchForDevicesEndsBetweenRequests(t *testing.T) {
 		allocationMode: All, selectors: [{cel: {expression: 'device.attributes["d"].missing'}}]}}]}}}`)
 	ctx, cancel := context.WithTimeout(t.Context(), 0)
 	defer cancel()
-	_, err := in.allocator(ctx)(object[corev1.Node](t, `{metadata: {name: a}}`), []*resourcev1.ResourceClaim{claim})
+	allocate := in.allocator(ctx, time.Now().Add(searchPerPod))
+	_, err := allocate(object[corev1.Node](t, `{metadata: {name: a}}`), []*resourcev1.ResourceClaim{claim})
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("the search ends with %v, want the deadline's error", err)
 	}
@@ -85,5 +88,20 @@ func TestTooManyClaimsAreNotSearched(t *testing.T) {
 	pod.Spec.ResourceClaims = pod.Spec.ResourceClaims[:maxPendingClaims]
 	if _, reason := in.needsOf(t.Context(), podInfoOf(pod)); reason != "" {
 		t.Errorf("500 claims are refused: %s", reason)
+	}
+}
+
+func TestNoExtendedClaimIsBuiltAfterTheDeadline(t *testing.T) {
+	n := &deviceNeeds{
+		pod:      &corev1.Pod{},
+		extended: map[corev1.ResourceName]string{"example.com/gpu": "gpu"},
+		deadline: time.Now().Add(-time.Second),
+		allocate: func(*corev1.Node, []*resourcev1.ResourceClaim) ([]resourcev1.AllocationResult, error) {
+			t.Error("the claim was built and passed to the allocator")
+			return nil, context.DeadlineExceeded
+		},
+	}
+	if got := n.search(&nodeState{}).reason; got != messages.DeviceSearchTimedOut {
+		t.Errorf("the reason is %q, want %q", got, messages.DeviceSearchTimedOut)
 	}
 }
