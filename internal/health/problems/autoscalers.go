@@ -28,7 +28,7 @@ func checkAutoscalers(s *search) {
 			Remedy: s.changing(key, editObject(key)),
 			Quiet:  s.recent(c.LastTransitionTime.Time, patience), // new pods have no metrics yet
 		})
-		switch container, name := missingRequest(h, s.snap.Lookup(workload)); {
+		switch container, name := missingRequest(h, s.lookup(workload)); {
 		case c.Type == autoscalingv2.AbleToScale:
 			f.Advice = "Correct its scaleTargetRef"
 		case container != "":

@@ -64,11 +64,6 @@ func checkCertificates(s *search, config routing.Config) {
 
 func (c hostCertificate) secretKey() api.Key { return keyOf(secrets, path.Dir(c.source), c.secret) }
 
-// ownerOfHost returns the object that has asked for a certificate.
-func ownerOfHost(s *search, c hostCertificate) api.Object {
-	return s.hostOwners.get(c.owner, func() api.Object { return s.snap.Lookup(c.owner) })
-}
-
 // reportSecret returns the finding of the Secret with a certificate that is in trouble.
 func reportSecret(s *search, c hostCertificate) *Finding {
 	if f := s.find(c.secretKey(), aspectCertificate); f != nil {
@@ -183,7 +178,7 @@ func certificateTrouble(s *search, c hostCertificate) *Finding {
 	switch {
 	case c.leaf == nil:
 		f.Reason = "CertificateMissing"
-		f.Since = s.past(lastChange(ownerOfHost(s, c)))
+		f.Since = s.past(lastChange(s.lookup(c.owner)))
 		f.Cause = c.host + " has no certificate yet, so browsers warn"
 		f.Quiet = s.recent(f.Since, 5*patience)
 		f.blame(cmp.Or(s.failure(proxyKey), s.failure(keyOf(daemonSets, routing.Namespace, routing.Name))))
@@ -221,7 +216,7 @@ func suggestCertificate(s *search, f *Finding, c hostCertificate) {
 	}
 	f.Advice = "The cluster keeps trying. Check the name's DNS record and port 80"
 	f.Remedy = remedy.Wherry(c.owner.Namespace, "describe %s", targetAs(s.kindOf(c.owner), c.owner.Name))
-	if e := s.event(ownerOfHost(s, c), "CertificateFailed"); e.Message != "" {
+	if e := s.event(s.lookup(c.owner), "CertificateFailed"); e.Message != "" {
 		f.quote(e)
 		f.Quiet = false
 	}

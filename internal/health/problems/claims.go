@@ -62,6 +62,31 @@ func localVolume(s *search, c *corev1.PersistentVolumeClaim) *corev1.PersistentV
 	return v
 }
 
+// podsNaming returns the pods that name a claim, including those that are being deleted.
+func podsNaming(s *search, c *corev1.PersistentVolumeClaim) []*corev1.Pod {
+	byClaim := s.claimUsers.get(c.Namespace, func() map[string][]*corev1.Pod { return podsByClaim(s.snap, c.Namespace) })
+	return byClaim[c.Name]
+}
+
+func podsByClaim(snap *store.Snapshot, namespace string) map[string][]*corev1.Pod {
+	byClaim := map[string][]*corev1.Pod{}
+	for r := range snap.Scan(pods, namespace, api.Key{}) {
+		p, err := store.Decode[*corev1.Pod](snap, r)
+		if err != nil {
+			continue
+		}
+		for _, use := range claims.OfPod(p) {
+			byClaim[use.Claim] = append(byClaim[use.Claim], p)
+		}
+	}
+	return byClaim
+}
+
+// remainingPodsNaming is podsNaming without the pods that are being deleted.
+func remainingPodsNaming(s *search, c *corev1.PersistentVolumeClaim) []*corev1.Pod {
+	return slices.DeleteFunc(slices.Clone(podsNaming(s, c)), func(p *corev1.Pod) bool { return p.DeletionTimestamp != nil })
+}
+
 // storageClassOf returns the class of a claim, or nil.
 func storageClassOf(s *search, c *corev1.PersistentVolumeClaim) *storagev1.StorageClass {
 	class, _ := claims.FindClass(claims.ClassOf(c), func(name string) (*storagev1.StorageClass, error) { // never fails
@@ -132,20 +157,16 @@ func checkPendingClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim) 
 // predecessorsVolume returns the volume that a claim names, if it was retained for a deleted claim with the same name. Otherwise it
 // returns nil. A tool that restores a namespace creates such claims.
 func predecessorsVolume(s *search, c *corev1.PersistentVolumeClaim) *corev1.PersistentVolume {
-	if c.Spec.VolumeName == "" {
+	v := get[*corev1.PersistentVolume](s, volumeKey(c.Spec.VolumeName))
+	if v == nil || v.Spec.ClaimRef == nil {
 		return nil
 	}
-	for _, v := range each[*corev1.PersistentVolume](s, volumes, "") {
-		retained := v.DeletionTimestamp == nil && v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
-		former := v.Spec.ClaimRef
-		if v.Name != c.Spec.VolumeName || !retained || former == nil {
-			continue
-		}
-		sameName := former.Namespace == c.Namespace && former.Name == c.Name
-		otherClaim := former.UID != "" && former.UID != c.UID // without a UID, the volume is merely reserved for the name
-		if sameName && otherClaim {
-			return v
-		}
+	retained := v.DeletionTimestamp == nil && v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
+	former := v.Spec.ClaimRef
+	sameName := former.Namespace == c.Namespace && former.Name == c.Name
+	otherClaim := former.UID != "" && former.UID != c.UID // without a UID, the volume is merely reserved for the name
+	if retained && sameName && otherClaim {
+		return v
 	}
 	return nil
 }
@@ -284,7 +305,7 @@ func checkRequest(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v *co
 
 // usedSince reports whether a pod that has started before a time still uses a claim.
 func usedSince(s *search, c *corev1.PersistentVolumeClaim, t time.Time) bool {
-	for _, p := range each[*corev1.Pod](s, pods, c.Namespace) {
+	for _, p := range remainingPodsNaming(s, c) {
 		hadStarted := p.Status.StartTime != nil && !p.Status.StartTime.After(t) // both times are in whole seconds
 		if claims.InUse(c, p) && !podstate.Done(p) && hadStarted {
 			return true
@@ -383,10 +404,10 @@ func checkFileSystem(s *search, key api.Key, c *corev1.PersistentVolumeClaim, no
 	stop := remedy.Wherry(key.Namespace, "delete pod")
 	var keys []api.Key
 	stillMounted := false
-	for pod, p := range each[*corev1.Pod](s, pods, key.Namespace) {
+	for _, p := range remainingPodsNaming(s, c) {
 		if claims.InUse(c, p) && !podstate.Done(p) {
 			stop = stop.With("%s", remedy.Name(p.Name))
-			keys = append(keys, pod)
+			keys = append(keys, keyOf(pods, p.Namespace, p.Name))
 			stillMounted = stillMounted || p.Status.StartTime.Before(&e.LastTimestamp)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -31,7 +32,7 @@ func (t troubledPod) missingConfig(message string) *Finding {
 			}
 			return f
 		}
-		if missing := missingKeys(t.search.snap.Lookup(key), needed); len(missing) > 0 {
+		if missing := missingKeys(t.search.lookup(key), needed); len(missing) > 0 {
 			explainMissingKeys(t.search, f, key, missing)
 			return f
 		}
@@ -46,7 +47,10 @@ func (t troubledPod) missingConfig(message string) *Finding {
 	}
 	f.Reason = reasonNotStarting
 	f.suggest("See what it waits for", describeObject(t.key))
-	written := lastChange(metadataOf(t.search.snap, keyOf(sources[i].Resource, t.pod.Namespace, named.Name)))
+	var written time.Time
+	if obj := t.search.lookup(keyOf(sources[i].Resource, t.pod.Namespace, named.Name)); obj != nil {
+		written = lastChange(obj)
+	}
 	t.awaitNode(f, written, fmt.Sprintf("the %s %q exists", named.Kind, named.Name))
 	return f
 }

@@ -163,22 +163,22 @@ var builtinFinalizers = map[string]string{
 // explainHeldClaim names the pod that keeps a deleted claim.
 func explainHeldClaim(s *search, f *Finding) {
 	claim := get[*corev1.PersistentVolumeClaim](s, f.Key)
-	for r := range s.snap.Scan(pods, f.Namespace, api.Key{}) {
-		p := get[*corev1.Pod](s, r.Key)
-		if p == nil || !claims.InUse(claim, p) {
+	for _, p := range podsNaming(s, claim) {
+		if !claims.InUse(claim, p) {
 			continue
 		}
-		f.refine(f.Cause+"; pod "+p.Name+" uses it", r.Key)
-		f.blame(s.find(r.Key, aspectDeletion))
+		pod := keyOf(pods, p.Namespace, p.Name)
+		f.refine(f.Cause+"; pod "+p.Name+" uses it", pod)
+		f.blame(s.find(pod, aspectDeletion))
 		warning := "The claim's data are deleted as soon as that pod ends"
 		if v := localVolume(s, claim); v != nil && claims.HoldOf(v).Unsettled() { // the pod waits for the claim, too
 			warning = "The cluster's state was restored. The claim goes when that pod ends, but data that were brought back since stay"
 			f.Quiet = s.recent(f.Since, moment)
-			if waiting := s.find(r.Key, aspectWorking); waiting != nil && waiting.Root().Reason == reasonNotStarting {
+			if waiting := s.find(pod, aspectWorking); waiting != nil && waiting.Root().Reason == reasonNotStarting {
 				waiting.Root().blame(f)
 			}
 		}
-		f.suggest(warning+". If you want that", s.ending(warning, deleteObject(r.Key), r.Key))
+		f.suggest(warning+". If you want that", s.ending(warning, deleteObject(pod), pod))
 		return
 	}
 }

@@ -24,7 +24,7 @@ type troubledPod struct {
 }
 
 func newTroubledPod(s *search, key api.Key, p *corev1.Pod) troubledPod {
-	workload := workloadOf(s.snap, key, p)
+	workload := workloadOf(s.lookup, key, p)
 	return troubledPod{
 		search:   s,
 		key:      key,

@@ -91,7 +91,7 @@ func otherVersionFinding(s *search, key api.Key, v *corev1.PersistentVolume) *Fi
 
 // delayOfNewerImages returns the finding of a delayed update that would give a waiting pod the images of its data, or nil.
 func delayOfNewerImages(s *search, workload api.Key, v *corev1.PersistentVolume, pod *corev1.Pod) *Finding {
-	w, ok := rollback.Of(s.snap.Lookup(workload))
+	w, ok := rollback.Of(s.lookup(workload))
 	if !ok {
 		return nil
 	}

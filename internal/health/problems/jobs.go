@@ -16,7 +16,7 @@ import (
 func checkJobs(s *search) {
 	lastEnded := map[api.Key]*batchv1.Job{} // by CronJob
 	for key, j := range each[*batchv1.Job](s, jobs, "") {
-		switch owner := workloadOf(s.snap, key, j); {
+		switch owner := workloadOf(s.lookup, key, j); {
 		case outcome(j) == nil && ptr.Deref(j.Spec.Suspend, false) && s.part(key).project != nil: // after `compose stop`
 			checkReplicas(s, replicated{owner, j, &j.Spec.Template, 0, j.Status.Active})
 		case outcome(j) == nil:

@@ -67,8 +67,8 @@ func (c *podScan) visit(r *api.Record) {
 	if healthy || ending {
 		return
 	}
-	p := get[*corev1.Pod](s, r.Key)
-	if p == nil {
+	p, err := store.Decode[*corev1.Pod](s.snap, r) // get would retain all pods in trouble
+	if err != nil {
 		return
 	}
 	troubled := newTroubledPod(s, r.Key, p)
@@ -129,13 +129,13 @@ func Workload(snap *store.Snapshot, key api.Key) api.Key {
 		return key
 	}
 	if obj := snap.Lookup(key); obj != nil {
-		return workloadOf(snap, key, obj)
+		return workloadOf(snap.Lookup, key, obj)
 	}
 	return key
 }
 
 // workloadOf returns the topmost built-in controller of an object, or the object itself.
-func workloadOf(snap *store.Snapshot, key api.Key, obj api.Object) api.Key {
+func workloadOf(lookup func(api.Key) api.Object, key api.Key, obj api.Object) api.Key {
 	const maxDepth = 2 // as in Pod, ReplicaSet, Deployment
 	for range maxDepth {
 		ref := metav1.GetControllerOfNoCopy(obj)
@@ -143,7 +143,7 @@ func workloadOf(snap *store.Snapshot, key api.Key, obj api.Object) api.Key {
 			break
 		}
 		ownerKey := keyOf(podstate.WorkloadResource(ref.Kind), key.Namespace, ref.Name)
-		owner := snap.Lookup(ownerKey)
+		owner := lookup(ownerKey)
 		if owner == nil || owner.GetUID() != ref.UID {
 			break
 		}

@@ -22,9 +22,9 @@ type podWorkload struct {
 
 // outdated reports whether the pod's Deployment or StatefulSet has changed, and is to replace the pod.
 func (w podWorkload) outdated() bool {
-	switch owner := w.search.snap.Lookup(w.key).(type) {
+	switch owner := w.search.lookup(w.key).(type) {
 	case *appsv1.Deployment:
-		set := w.search.snap.Lookup(keyOf(replicaSets, w.pod.Namespace, metav1.GetControllerOf(w.pod).Name))
+		set := w.search.lookup(keyOf(replicaSets, w.pod.Namespace, metav1.GetControllerOf(w.pod).Name))
 		return set != nil && set.GetAnnotations()[revisionAnnotation] != owner.Annotations[revisionAnnotation]
 	case *appsv1.StatefulSet:
 		rolling := owner.Spec.UpdateStrategy.RollingUpdate

@@ -86,7 +86,7 @@ func blockedByPolicy(s *search, to ingresses.Connection, o obstacle) *Finding {
 		Reason:   "BlockedByPolicy",
 		Cause:    "a NetworkPolicy keeps the ingress from reaching its Service " + to.Service.Name,
 		Critical: true,
-		Quiet:    isNew(s.snap.Lookup(key)) || isNew(to.Service) || isNew(o.policy),
+		Quiet:    isNew(s.lookup(key)) || isNew(to.Service) || isNew(o.policy),
 	}
 	f.refine(fmt.Sprintf("the NetworkPolicy %s/%s keeps the ingress from reaching port %d behind its Service %s",
 		policy.Namespace, policy.Name, o.port, to.Service.Name), policy)

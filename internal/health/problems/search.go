@@ -55,6 +55,8 @@ type search struct {
 	changes map[*remedy.Remedy]change
 
 	// Many findings may lead to one large object, so the search decodes it only once for each of these questions.
+	objects         answers[api.Key, api.Object]
+	claimUsers      answers[string, map[string][]*corev1.Pod]
 	directOwners    answers[api.Key, api.Key]
 	tools           answers[api.Key, managers]
 	described       answers[api.Key, []projects.Described]
@@ -62,7 +64,6 @@ type search struct {
 	listedBy        answers[string, map[listed]bool]
 	silenced        answers[objectReason, bool]
 	newestEvents    answers[eventQuery, *corev1.Event]
-	hostOwners      answers[api.Key, api.Object]
 }
 
 // answers caches the results of a function. The zero value is ready for use.
@@ -191,9 +192,15 @@ func (s *search) count(resource, namespace string, ready bool) {
 	}
 }
 
-// get returns an object, or nil.
+// lookup returns an object, or nil. The search retains it, because a few large objects exceed the store's cache. A rule that
+// visits each object of a resource once therefore uses each instead.
+func (s *search) lookup(key api.Key) api.Object {
+	return s.objects.get(key, func() api.Object { return s.snap.Lookup(key) })
+}
+
+// get is lookup for a known type.
 func get[T api.Object](s *search, key api.Key) T {
-	obj, _ := s.snap.Lookup(key).(T)
+	obj, _ := s.lookup(key).(T)
 	return obj
 }
 

@@ -55,7 +55,7 @@ func noEndpoints(s *search, key api.Key, svc *corev1.Service) *Finding {
 	if pod != nil && s.failure(podKey) != nil {
 		f.Since = s.failure(podKey).Since
 		f.Critical = true
-		f.blame(s.failure(workloadOf(s.snap, podKey, pod)))
+		f.blame(s.failure(workloadOf(s.lookup, podKey, pod)))
 		return f
 	}
 	if pod != nil {

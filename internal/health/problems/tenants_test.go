@@ -396,3 +396,40 @@ func TestFailingContainersDelayNoSearch(t *testing.T) {
 		t.Errorf("500 failing containers take %d MiB of allocations, want at most 200", mib)
 	}
 }
+
+// A few large objects exceed the cache of decoded objects, and any number of small objects can refer to them.
+func TestSharedObjectsDelayNoSearch(t *testing.T) {
+	const n = 200
+	padding := patch{"metadata": patch{"annotations": patch{"padding": strings.Repeat("x", 250<<10)}}}
+	const pod = `kind: Pod, metadata: {name: large, labels: {app: large}}, spec: {nodeName: n1}`
+	const deployment = `kind: Deployment, metadata: {name: large}`
+	const owned = `ownerReferences: [{apiVersion: apps/v1, kind: Deployment, name: large, uid: Deployment/large, controller: true}]`
+	broken(t) // loads the kinds
+	for _, tt := range []struct{ name, large, small string }{
+		{"pods and their ConfigMap", `kind: ConfigMap, metadata: {name: large}`, `kind: Pod, metadata: {name: NAME},
+			spec: {nodeName: n1, containers: [{name: c, envFrom: [{configMapRef: {name: large}}]}]},
+			status: {containerStatuses: [{name: c, state: {waiting: {reason: CreateContainerConfigError}}}]}`},
+		{"pods and their workload", deployment, `kind: Pod, metadata: {name: NAME, ` + owned + `}`},
+		{"Jobs and their owner", deployment, `kind: Job, metadata: {name: NAME, ` + owned + `}`},
+		{"autoscalers and their workload", deployment, `kind: HorizontalPodAutoscaler, metadata: {name: NAME},
+			spec: {scaleTargetRef: {kind: Deployment, name: large}}, status: {conditions: [{type: ScalingActive, status: "False"}]}`},
+		{"Services and their pod", pod, `kind: Service, metadata: {name: NAME}, spec: {selector: {app: large}}`},
+		{"deleted claims and any pod", pod,
+			`kind: PersistentVolumeClaim, metadata: {name: NAME, deletionTimestamp: "2030-01-01T11:00:00Z"}`},
+		{"pending claims and any volume", `kind: PersistentVolume, metadata: {name: large}`,
+			`kind: PersistentVolumeClaim, metadata: {name: NAME}, spec: {volumeName: missing}`},
+	} {
+		objects := patch{"large": merged(patchOf("{"+tt.large+"}"), padding)}
+		for i := range n {
+			name := fmt.Sprint("small", i)
+			objects[name] = patchOf("{" + strings.ReplaceAll(tt.small, "NAME", name) + "}")
+		}
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		broken(t, objects)
+		runtime.ReadMemStats(&after)
+		if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib > 35 {
+			t.Errorf("%s: %d objects take %d MiB of allocations, want at most 35", tt.name, n, mib)
+		}
+	}
+}

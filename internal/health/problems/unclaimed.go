@@ -80,19 +80,15 @@ func pendingShortage(s *search, c *corev1.PersistentVolumeClaim) *spaceShortage 
 	if len(s.unclaimed().held) == 0 || c.Spec.VolumeName != "" || !isLocalClass(s, c) {
 		return nil
 	}
-	for _, p := range each[*corev1.Pod](s, pods, c.Namespace) {
+	for _, p := range remainingPodsNaming(s, c) {
 		condition := podstate.Condition(p, corev1.PodScheduled)
 		refused := condition != nil && condition.Reason == corev1.PodReasonUnschedulable
 		waits := p.Spec.NodeName != "" || refused
-		if waits && !podstate.Done(p) && usesClaim(p, c) {
+		if waits && !podstate.Done(p) {
 			return shortageOfPod(s, p, c)
 		}
 	}
 	return nil
-}
-
-func usesClaim(p *corev1.Pod, c *corev1.PersistentVolumeClaim) bool {
-	return slices.ContainsFunc(claims.OfPod(p), func(use claims.Use) bool { return use.Claim == c.Name })
 }
 
 // shortageOfPod returns the smallest shortage on the nodes that suit a pod. It returns nil if one of them has room for the pod's new
@@ -151,8 +147,8 @@ func boundShortage(s *search, c *corev1.PersistentVolumeClaim, v *corev1.Persist
 	}
 	t := claims.TransferOf(v)
 	refused := t.Active() && messages.IsSpaceProtected(t.Problem)
-	for _, p := range each[*corev1.Pod](s, pods, c.Namespace) {
-		if p.Status.Phase == corev1.PodPending && usesClaim(p, c) {
+	for _, p := range remainingPodsNaming(s, c) {
+		if p.Status.Phase == corev1.PodPending {
 			refused = refused || messages.IsSpaceProtected(s.event(p, "FailedMount").Message)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/report/remedy"
+	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
@@ -58,7 +59,7 @@ func checkWorkloads(s *search) {
 		if len(r.Index.Owners) > 0 || r.Index.Deleting {
 			continue // most are revisions of Deployments, which need no decoding
 		}
-		if set := get[*appsv1.ReplicaSet](s, r.Key); set != nil {
+		if set, err := store.Decode[*appsv1.ReplicaSet](s.snap, r); err == nil {
 			wanted := ptr.Deref(set.Spec.Replicas, 1)
 			checkReplicas(s, replicated{r.Key, set, &set.Spec.Template, wanted, set.Status.Replicas})
 		}
