@@ -108,7 +108,8 @@ func (p *parser) grpcMatch(spec gatewayv1.GRPCRouteMatch) (m Match) {
 	switch kind := ptr.Deref(methodSpec.Type, gatewayv1.GRPCMethodMatchExact); {
 	case kind != gatewayv1.GRPCMethodMatchExact:
 		m.setExpression("/" + group(cmp.Or(service, anyName)) + "/" + group(cmp.Or(method, anyName)))
-		if !p.check(&m, string(kind), service) || !p.check(&m, string(kind), method) || !p.check(&m, string(kind), m.Path) {
+		validNames := p.checkWith(nameRegexp, &m, string(kind), service) && p.checkWith(nameRegexp, &m, string(kind), method)
+		if !validNames || !p.check(&m, string(kind), m.Path) {
 			p.widen(&m, "/")
 		}
 	case method == "":
@@ -130,11 +131,6 @@ func (p *parser) grpcMatch(spec gatewayv1.GRPCRouteMatch) (m Match) {
 	return m
 }
 
-// group makes an expression for a whole name a part of an expression for a path.
-func group(expression string) string {
-	return "(?:" + strings.TrimSuffix(strings.TrimPrefix(expression, "^"), "$") + ")"
-}
-
 // addValue appends a condition on a header or a parameter. Only the first for each name counts.
 func (p *parser) addValue(m *Match, list []routing.ValueMatch, name, kind, value string) []routing.ValueMatch {
 	if slices.ContainsFunc(list, func(v routing.ValueMatch) bool { return v.Name == name }) {
@@ -149,6 +145,10 @@ func (p *parser) addValue(m *Match, list []routing.ValueMatch, name, kind, value
 
 // check reports whether a value is a valid regular expression. Otherwise, it marks the match as broken.
 func (p *parser) check(m *Match, kind, expression string) bool {
+	return p.checkWith(routing.FullRegexp, m, kind, expression)
+}
+
+func (p *parser) checkWith(compile func(string) (*regexp.Regexp, error), m *Match, kind, expression string) bool {
 	var err error
 	switch {
 	case kind != string(gatewayv1.PathMatchRegularExpression):
@@ -157,7 +157,7 @@ func (p *parser) check(m *Match, kind, expression string) bool {
 		err = errors.New("the route's expressions are too complex in all")
 	default:
 		var size int
-		size, err = patterns.Check(expression, routing.FullRegexp)
+		size, err = patterns.Check(expression, compile)
 		p.expressions += size
 	}
 	if err != nil {

@@ -1,6 +1,7 @@
 package routes
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -144,4 +145,47 @@ func TestBrokenMatchCountsAsAnExpression(t *testing.T) {
 	if got, want := size(start+"("), size(start); got < want {
 		t.Errorf("a broken match counts as %d bytes, want at least the %d of its literal start", got, want)
 	}
+}
+
+// A protected rule that misses its methods leaves them to an open route.
+func TestAnchorsOfAGRPCExpressionApplyToItsName(t *testing.T) {
+	names := []string{"Get", "get", "Put", "GetPut", "Ge", "pkg.Get", "$", "^Get", "Get$"}
+	for _, expression := range []string{
+		`^Get$`, `^Get$|^Put$`, `(?i)^get`, `(^Get$)`, `\AGet\z`, `(?m)^Get$`, `(^|pkg\.)Get($|Put)`, `^Get$|^Ge$`,
+		`^[^P]+$`, `[]$^]`, `[[:^alpha:]$]`, `Get\$`, `\^Get`, `\Q^Get\E$`, `^\p{^Lu}+`,
+	} {
+		alone, err := routing.FullRegexp(expression)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for field, format := range map[string]string{"service": "/%s/Any", "method": "/any/%s"} {
+			m := grpcExpression(t, field, expression)
+			inPath, err := routing.FullRegexp(m.Path)
+			if err != nil || m.Broken != "" {
+				t.Errorf("the %s %s is broken by %q, error %v", field, expression, m.Broken, err)
+				continue
+			}
+			for _, name := range names {
+				if got, want := inPath.MatchString(fmt.Sprintf(format, name)), alone.MatchString(name); got != want {
+					t.Errorf("the %s %s matches %s: got %t, want %t", field, expression, name, got, want)
+				}
+			}
+		}
+	}
+}
+
+func TestAnchorWithinAGRPCNameBreaksItsMatch(t *testing.T) {
+	for _, expression := range []string{`.*(^|\.)Get`, `Get($|Put).*`, `(^Get)+`, `Get$?`} {
+		for _, field := range []string{"service", "method"} {
+			if m := grpcExpression(t, field, expression); m.Broken == "" || describe(m) != "~/(?s:.*)" {
+				t.Errorf("the %s %s gives %s, broken by %q; want a broken match of all paths", field, expression, describe(m), m.Broken)
+			}
+		}
+	}
+}
+
+func grpcExpression(t *testing.T, field, expression string) Match {
+	t.Helper()
+	rules := fmt.Sprintf("rules: [{matches: [{method: {type: RegularExpression, %s: '%s'}}]}]", field, expression)
+	return parse(t, GRPC, rules).Rules[0].Matches[0]
 }
