@@ -175,7 +175,8 @@ func (in *inventory) allocator(
 	var allocator structured.Allocator
 	return func(node *corev1.Node, claims []*resourcev1.ResourceClaim) ([]resourcev1.AllocationResult, error) {
 		if allocator == nil {
-			made, err := structured.NewAllocator(ctx, allocatorFeatures, in.inUse(), in.classes, in.published(), expression.DeviceSelectors())
+			compiled := expression.DeviceSelectors()
+			made, err := structured.NewAllocator(ctx, allocatorFeatures, in.inUse(), in.classes, in.published(), compiled)
 			if err != nil {
 				return nil, err
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // panicking panics on the Events and the binding of the pods whose names say so, and records the other writes.
@@ -40,7 +41,7 @@ func (p *panicking) UpdateStatus(_ context.Context, obj api.Object) (api.Object,
 }
 
 func TestPanicDelaysOnlyItsPod(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		st := store.NewLocal(api.NewCodec(kinds.Table(), 1<<20))
 		for _, obj := range []api.Object{
 			node(t, "a", ""),
@@ -53,7 +54,8 @@ func TestPanicDelaysOnlyItsPod(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := st.Commit(t.Context(), store.Command{Changes: []store.Change{{Op: store.Put, Key: r.Key, Record: r}}}); err != nil {
+			put := store.Command{Changes: []store.Change{{Op: store.Put, Key: r.Key, Record: r}}}
+			if _, err := st.Commit(t.Context(), put); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -377,10 +377,10 @@ func TestClaimsDoNotMultiplyThePodsInADecision(t *testing.T) {
 		})
 	}
 	for name, outage := range map[string]edit{"primary": lost("a"), "secondary": lost("b")} {
-		one := allocations(1, outage)
+		forOneClaim := allocations(1, outage)
 		many := allocations(20, outage)
-		if many > 3*one {
-			t.Errorf("after the loss of the %s: %.0f allocations for 20 claims of a pod, but %.0f for one", name, many, one)
+		if many > 3*forOneClaim {
+			t.Errorf("after the loss of the %s: %.0f allocations for 20 claims of a pod, but %.0f for one", name, many, forOneClaim)
 		}
 	}
 }

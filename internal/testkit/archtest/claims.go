@@ -22,6 +22,7 @@ var volumeNameReaders = []string{
 	"apiserver/admission/userns.go",    // reads only the type of a volume that the claim may get later
 	"apiserver/admission/volume.go",    // checks the reservation of a volume that is about to be bound
 	"controllers/attachdetach/find.go", // only wakes the controller
+	"health/problems/predecessor.go",   // accepts only a volume of a former claim with the same namespace and name
 	"volumestate/transfers/target.go",  // checks the name before it creates the volume
 }
 

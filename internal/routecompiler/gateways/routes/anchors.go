@@ -50,9 +50,9 @@ func hasInnerAnchor(re *syntax.Regexp, atStart, atEnd bool) bool {
 		return !atEnd
 	}
 	for i, sub := range re.Sub {
-		isWhole := re.Op == syntax.OpAlternate || re.Op == syntax.OpCapture
-		isFirst := isWhole || re.Op == syntax.OpConcat && i == 0
-		isLast := isWhole || re.Op == syntax.OpConcat && i == len(re.Sub)-1
+		spansParent := re.Op == syntax.OpAlternate || re.Op == syntax.OpCapture
+		isFirst := spansParent || re.Op == syntax.OpConcat && i == 0
+		isLast := spansParent || re.Op == syntax.OpConcat && i == len(re.Sub)-1
 		if hasInnerAnchor(sub, atStart && isFirst, atEnd && isLast) {
 			return true
 		}
