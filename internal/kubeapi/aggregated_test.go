@@ -326,9 +326,13 @@ func TestDiscoveryUsesFewConnectionsToAnExtension(t *testing.T) {
 		})
 	}
 	blocked.Wait()
-	if n := open.Load(); n > few {
-		t.Errorf("clients that do not read hold %d connections", n)
-	}
-	close(read)
-	running.Wait()
+	defer running.Wait()
+	defer close(read)
+	// A request that gets another request's connection leaves its own attempt behind, which net/http closes after the handshake.
+	testkit.Eventually(t, 30*time.Second, func() error {
+		if n := open.Load(); n > few {
+			return fmt.Errorf("clients that do not read hold %d connections, want at most %d", n, few)
+		}
+		return nil
+	})
 }
