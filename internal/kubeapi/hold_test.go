@@ -68,15 +68,15 @@ func (closedConnection) SetReadDeadline(time.Time) error { return net.ErrClosed 
 func TestRequestOfAClosedConnectionIsReleased(t *testing.T) {
 	var cfg kubeapi.Config
 	start(t, options{config: func(g *kubeapi.Config) { cfg = *g }})
-	held := 0
+	var held, released int
 	cfg.Registry = nil
 	cfg.Hold = func(ctx context.Context, _ *tls.ConnectionState) (context.Context, func()) {
 		held++
-		return ctx, func() { held-- }
+		return ctx, func() { released++ }
 	}
 	watch := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/api/v1/pods?watch=true", nil)
 	kubeapi.New(cfg).ServeHTTP(closedConnection{httptest.NewRecorder()}, watch)
-	if held != 0 {
-		t.Error("the request is still held after it has ended")
+	if held != 1 || released != 1 {
+		t.Errorf("the request was held %d times and released %d times, want once each", held, released)
 	}
 }
