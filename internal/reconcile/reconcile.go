@@ -19,6 +19,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/guard"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -198,17 +199,19 @@ func next(ctx context.Context, w *store.Watch, catalog api.Catalog, kinds *api.K
 }
 
 // keys returns no keys if in.Keys panics. The object is stored, so it would otherwise end the process at each start.
-func (in Input) keys(e store.Event, s *store.Snapshot, log *slog.Logger) []Key {
-	defer func() {
-		if p := recover(); p != nil {
-			log.Error("map a change to keys panicked", "object", e.Key(), "panic", fmt.Sprint(p))
-		}
-	}()
+func (in Input) keys(e store.Event, s *store.Snapshot, log *slog.Logger) (keys []Key) {
 	if in.Keys == nil {
 		k := e.Key()
 		return []Key{{k.Namespace, k.Name}}
 	}
-	return in.Keys(e, s)
+	err := guard.Call(log, func() error {
+		keys = in.Keys(e, s)
+		return nil
+	})
+	if err != nil {
+		log.Error("map a change to keys failed", "object", e.Key(), "err", err)
+	}
+	return keys
 }
 
 // work reconciles keys until the queue is empty or closed.
