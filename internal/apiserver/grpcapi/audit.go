@@ -84,7 +84,8 @@ func (a Auditor) Stream(srv any, s grpc.ServerStream, info *grpc.StreamServerInf
 	call, err := a.call(s.Context(), info.FullMethod)
 	r := &recordedStream{ServerStream: s, a: a, call: call, identified: err == nil}
 	_ = s.SetHeader(metadata.Pairs("audit-id", r.call.ID)) // as for unary calls
-	if err == nil || call.User.Name != "" { // with a name, only the impersonation was refused
+	// An error together with a name means that only the impersonation was refused.
+	if err == nil || call.User.Name != "" {
 		err = next(srv, r)
 	}
 	r.ended(err)
