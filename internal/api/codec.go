@@ -17,8 +17,9 @@ type Codec struct {
 }
 
 type cacheKey struct {
-	key      Key
-	revision uint64
+	namespace string
+	name      string
+	revision  uint64
 	// kind is the Kind that decodes the object. Changing a CustomResourceDefinition creates a new Kind.
 	kind *Kind
 }
@@ -49,7 +50,13 @@ func (c *Codec) Decode(r *Record) (Object, error) {
 	if !ok {
 		return nil, fmt.Errorf("decode %s: kind is not served", r.Key)
 	}
-	key := cacheKey{r.Key, r.Revision, k}
+	return c.DecodeAs(k, r)
+}
+
+// DecodeAs is like Decode for a caller that has looked up the record's kind. A request uses it to stay with that kind
+// while a CustomResourceDefinition changes its storage version.
+func (c *Codec) DecodeAs(k *Kind, r *Record) (Object, error) {
+	key := cacheKey{r.Namespace, r.Name, r.Revision, k}
 	if known, ok := c.decoded.Get(key); ok && known.record.same(r) { // fast if both share the same bytes
 		return known.obj, nil
 	}

@@ -51,7 +51,7 @@ type Kind struct {
 	// OnDecode sets fields that are not part of the stored message: apiVersion and kind of embedded
 	// objects.
 	OnDecode func(obj Object)
-	// Upgrade converts an object that was stored in a former version, which its TypeMeta names. It is nil
+	// Upgrade converts an object that was encoded in another version, which its TypeMeta names. It is nil
 	// if the versions differ only in their schemas.
 	Upgrade func(obj Object) (Object, error)
 	// OnCreate sets the server-owned fields (initial status, phase) and clears the
@@ -384,14 +384,22 @@ func (t *Kinds) add(k *Kind) error {
 	t.byResource[gvr] = k
 	t.byGVK[k.GVK()] = k
 	t.byKey[k.key] = k
+	if k.Schema != nil {
+		t.byKey[k.versionKey()] = k
+	}
 	return nil
+}
+
+// versionKey returns a Key.Resource that specifies the version, whether or not the version is the storage version.
+func (k *Kind) versionKey() string {
+	return k.GroupResource().String() + "/" + k.Version
 }
 
 // prepare computes what every request needs. further means that k is a further version of a computed kind.
 func (k *Kind) prepare(further bool) {
 	key := k.GroupResource().String()
 	if k.As != nil || further {
-		key += "/" + k.Version
+		key = k.versionKey()
 	}
 	k.message = MessageName(k.New())
 	k.size = int(reflect.TypeOf(k.New()).Elem().Size())

@@ -96,15 +96,36 @@ func (c *Codec) View(ctx context.Context, k *Kind, records ...*Record) ([]*Recor
 			return nil, err
 		}
 	}
-	if k.As == nil {
-		return records, nil
+	switch {
+	case k.As != nil:
+		return c.converted(ctx, k, records)
+	case k.Schema != nil:
+		return withVersion(k, records), nil
 	}
+	return records, nil
+}
+
+// withVersion returns copies of records whose keys specify the version of k. The storage version of a custom resource
+// can change before the records are decoded.
+func withVersion(k *Kind, records []*Record) []*Record {
+	resource := k.versionKey()
+	out := make([]*Record, len(records))
+	for i, r := range records {
+		shown := *r
+		shown.Resource = resource
+		out[i] = &shown
+	}
+	return out
+}
+
+// converted implements View for a kind that is not the storage version.
+func (c *Codec) converted(ctx context.Context, k *Kind, records []*Record) ([]*Record, error) {
 	out := make([]*Record, 0, len(records))
 	for some := range slices.Chunk(records, ViewAtOnce) {
 		objs := make([]Object, len(some))
 		for i, r := range some {
 			var err error
-			if objs[i], err = c.Decode(r); err != nil {
+			if objs[i], err = c.DecodeAs(k.Stored(), r); err != nil {
 				return nil, err
 			}
 		}

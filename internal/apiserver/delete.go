@@ -60,7 +60,7 @@ func (s *storeWriter) delete(
 		if !ok {
 			return false, apierr.NotFound(k.KeyResource(), t.Name)
 		}
-		old, err := s.codec.Decode(r)
+		old, err := s.codec.DecodeAs(k, r)
 		if err != nil {
 			return false, err
 		}

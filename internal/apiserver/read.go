@@ -52,7 +52,7 @@ func (s *Server) get(ctx context.Context, u api.User, k *api.Kind, t api.Target,
 		return api.Value{}, apierr.NotFound(st.KeyResource(), t.Name)
 	}
 	if t.Subresource == "scale" {
-		obj, err := s.codec.Decode(r)
+		obj, err := s.codec.DecodeAs(st, r)
 		if err == nil {
 			obj, err = k.FromStored(ctx, obj)
 		}

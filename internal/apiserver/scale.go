@@ -86,7 +86,7 @@ func (s *scaler) scaleValue(ctx context.Context, k *api.Kind, v api.Value, err e
 	}
 	obj, ok := v.Object.(api.Object)
 	if !ok {
-		if obj, err = s.codec.Decode(v.Record); err != nil {
+		if obj, err = s.codec.DecodeAs(k.Stored(), v.Record); err != nil {
 			return v, err
 		}
 	}

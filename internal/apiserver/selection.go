@@ -66,7 +66,7 @@ func (s *storeReader) fieldsOf(ctx context.Context, k *api.Kind, records []*api.
 	objects := make([]api.Object, len(records))
 	for i, r := range records {
 		var err error
-		if objects[i], err = s.codec.Decode(r); err != nil {
+		if objects[i], err = s.codec.DecodeAs(k.Stored(), r); err != nil {
 			return nil, err
 		}
 	}

@@ -237,7 +237,7 @@ func (s *storeWriter) modify(ctx context.Context, u api.User, requested *api.Kin
 			v.Created = err == nil
 			return true, err
 		}
-		old, err := s.codec.Decode(r)
+		old, err := s.codec.DecodeAs(k, r)
 		if err != nil {
 			return false, err
 		}

@@ -88,7 +88,12 @@ func (s shownStream) Next(ctx context.Context) ([]api.WatchEvent, error) {
 			records = append(records, e.Record)
 		}
 	}
-	shown, err := s.codec.View(ctx, s.kind, records...)
+	kind := s.kind
+	// The definition of a custom resource may have changed since the watch began.
+	if latest, ok := s.codec.Kinds().ByGVK(kind.GVK()); ok {
+		kind = latest
+	}
+	shown, err := s.codec.View(ctx, kind, records...)
 	if err != nil {
 		return nil, err
 	}

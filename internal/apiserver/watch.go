@@ -66,7 +66,7 @@ func (s *Server) Watch(ctx context.Context, u api.User, t api.Target, o api.Watc
 	if requested.Schema != nil {
 		out = customStream{out, requested, s.codec.Catalog()}
 	}
-	if requested.As != nil {
+	if requested.As != nil || requested.Schema != nil {
 		out = shownStream{out, requested, s.codec}
 	}
 	if _, isNode := authz.NodeName(u); isNode {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"path"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,7 +15,11 @@ import (
 
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/dynamic"
 )
 
 const routes = `
@@ -42,6 +47,8 @@ type converter struct {
 	// empty is set if the webhook receives an object without a host, which must not happen.
 	empty atomic.Bool
 	hang  atomic.Bool
+	// meanwhile, if set, runs during the next call.
+	meanwhile atomic.Pointer[func()]
 }
 
 // ServeHTTP implements http.Handler.
@@ -51,6 +58,9 @@ func (c *converter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err := json.NewDecoder(r.Body).Decode(review); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
+	}
+	if run := c.meanwhile.Swap(nil); run != nil {
+		(*run)()
 	}
 	if c.hang.Load() {
 		<-r.Context().Done()
@@ -91,26 +101,97 @@ func (c *converter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(review) // the client reports it
 }
 
+const (
+	routesDefinition = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/routes.example.com"
+	pathV1           = "/apis/example.com/v1/routes"
+	pathV2           = "/apis/example.com/v2/routes"
+	merge            = "Content-Type: application/merge-patch+json"
+)
+
+// expect sends a request and checks the status code and a part of the response.
+func (c *cluster) expect(t *testing.T, code int, want, method, path, body string, headers ...string) {
+	t.Helper()
+	if a := c.do(t, method, path, body, headers...); a.StatusCode != code || !strings.Contains(a.text, want) {
+		t.Errorf("%s %s: %d %s, want %d and %s", method, path, a.StatusCode, a.text, code, want)
+	}
+}
+
+// defineRoutes defines routes with the storage version v1, and returns their conversion webhook.
+func (c *cluster) defineRoutes(t *testing.T) *converter {
+	t.Helper()
+	hook := &converter{}
+	server := httptest.NewTLSServer(hook)
+	t.Cleanup(server.Close)
+	ca := base64.StdEncoding.EncodeToString(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
+	c.expect(t, 201, "", "POST", path.Dir(routesDefinition), fmt.Sprintf(routes, server.URL, ca), "Content-Type: application/yaml")
+	c.expect(t, 200, "", "PATCH", routesDefinition+"/status", `{"status":{
+		"acceptedNames":{"plural":"routes","singular":"route","kind":"Route","listKind":"RouteList"},
+		"conditions":[{"type":"Established","status":"True","reason":"Test","message":"test"}]}}`, merge)
+	return hook
+}
+
+// storeRoutesAsV2 changes the storage version of routes, and waits until the change is in effect.
+func (c *cluster) storeRoutesAsV2(t *testing.T) {
+	t.Helper()
+	c.expect(t, 200, `"storedVersions":["v1","v2"]`, "PATCH", routesDefinition,
+		`[{"op":"replace","path":"/spec/versions/0/storage","value":false},{"op":"replace","path":"/spec/versions/1/storage","value":true}]`,
+		"Content-Type: application/json-patch+json")
+	c.expect(t, 200, "", "GET", "/apis", "")
+}
+
+// TestStorageVersionChangesDuringRequest checks that a request keeps its version if the storage version changes before
+// the response is written.
+func TestStorageVersionChangesDuringRequest(t *testing.T) {
+	c := start(t, options{})
+	hook := c.defineRoutes(t)
+	c.expect(t, 201, "", "POST", pathV1, `{"metadata":{"name":"r"},"host":"a:1"}`)
+	change := func() { c.storeRoutesAsV2(t) }
+	hook.meanwhile.Store(&change)
+	c.expect(t, 200, `"name":"a","port":"2"`, "PATCH", pathV2+"/r", `{"port":"2"}`, merge)
+	c.expect(t, 200, `"host":"a:2"`, "GET", pathV1+"/r", "")
+}
+
+// TestStorageVersionChangesDuringWatch checks that a watch keeps its version. An operator's upgrade changes the storage
+// version while informers watch.
+func TestStorageVersionChangesDuringWatch(t *testing.T) {
+	c := start(t, options{})
+	c.defineRoutes(t)
+	client := dynamic.NewForConfigOrDie(c.config(t))
+	wanted := map[string][]string{"v1": {"host", "a:1"}, "v2": {"port", "1"}}
+	watches := map[string]watch.Interface{}
+	for version := range wanted {
+		resource := schema.GroupVersionResource{Group: "example.com", Version: version, Resource: "routes"}
+		w, err := client.Resource(resource).Watch(t.Context(), metav1.ListOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer w.Stop()
+		watches[version] = w
+	}
+	c.storeRoutesAsV2(t)
+	c.expect(t, 201, "", "POST", pathV2, `{"metadata":{"name":"r"},"name":"a","port":"1"}`)
+	for version, want := range wanted {
+		var event watch.Event
+		select {
+		case event = <-watches[version].ResultChan():
+		case <-time.After(time.Minute):
+		}
+		route, ok := event.Object.(*unstructured.Unstructured)
+		if !ok || route.GetAPIVersion() != "example.com/"+version || route.Object[want[0]] != want[1] {
+			t.Errorf("watch of %s: got %v, want that version with %s %q", version, event, want[0], want[1])
+		}
+	}
+}
+
 // TestConversionWebhook writes and reads objects in two versions, also after the
 // storage version has changed.
 func TestConversionWebhook(t *testing.T) {
-	c, hook := start(t, options{}), &converter{}
-	server := httptest.NewTLSServer(hook)
-	defer server.Close()
-	ca := base64.StdEncoding.EncodeToString(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
-	definition := "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
-	yaml, merge := "Content-Type: application/yaml", "Content-Type: application/merge-patch+json"
-	pathV1, pathV2 := "/apis/example.com/v1/routes", "/apis/example.com/v2/routes"
+	c := start(t, options{})
+	hook := c.defineRoutes(t)
 	do := func(code int, want, method, path, body string, headers ...string) {
 		t.Helper()
-		if a := c.do(t, method, path, body, headers...); a.StatusCode != code || !strings.Contains(a.text, want) {
-			t.Errorf("%s %s: %d %s, want %d and %s", method, path, a.StatusCode, a.text, code, want)
-		}
+		c.expect(t, code, want, method, path, body, headers...)
 	}
-	do(201, "", "POST", definition, fmt.Sprintf(routes, server.URL, ca), yaml)
-	do(200, "", "PATCH", definition+"/routes.example.com/status", `{"status":{
-		"acceptedNames":{"plural":"routes","singular":"route","kind":"Route","listKind":"RouteList"},
-		"conditions":[{"type":"Established","status":"True","reason":"Test","message":"test"}]}}`, merge)
 	do(201, `"name":"a","port":"1"`, "POST", pathV2, `{"metadata":{"name":"r1"},"name":"a","port":"1"}`)
 	do(201, `"host":"b:2"`, "POST", pathV1, `{"metadata":{"name":"r2"},"host":"b:2"}`)
 	do(200, `"host":"a:1"`, "GET", pathV1+"/r1", "")
@@ -139,10 +220,7 @@ func TestConversionWebhook(t *testing.T) {
 	do(200, `"spec":{"replicas":4}`, "GET", pathV2+"/r1/scale", "")
 	do(404, "", "GET", pathV1+"/r1/scale", "")
 	do(200, `"size":4`, "GET", pathV1+"/r1", "")
-	do(200, `"storedVersions":["v1","v2"]`, "PATCH", definition+"/routes.example.com",
-		`[{"op":"replace","path":"/spec/versions/0/storage","value":false},{"op":"replace","path":"/spec/versions/1/storage","value":true}]`,
-		"Content-Type: application/json-patch+json")
-	do(200, "", "GET", "/apis", "") // waits until the new storage version is in effect
+	c.storeRoutesAsV2(t)
 	do(200, `"name":"a","port":"4"`, "GET", pathV2+"/r1", "")
 	do(200, `"host":"b:2"`, "GET", pathV1+"/r2", "")
 	if hook.empty.Load() {

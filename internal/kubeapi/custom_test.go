@@ -52,7 +52,6 @@ func TestKindComesAndGoes(t *testing.T) {
 		cfg.OpenAPI = docs
 	}})
 	const path = "/apis/example.com/v1/namespaces/demo/widgets"
-	merge := "Content-Type: application/merge-patch+json"
 	aggregated := "Accept: application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
 	before := c.do(t, "GET", "/apis", "", aggregated)
 	absent := func(when string) {

@@ -127,7 +127,6 @@ func TestWarningsAboutCustomResources(t *testing.T) {
 	if err := c.kinds.Sync(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	const merge = "Content-Type: application/merge-patch+json"
 	check(c.do(t, "PATCH", path+"/a", `{"metadata": {"labels": {"a": "b"}}}`, merge), http.StatusOK, `299 - "spec: Invalid value: too big"`)
 	check(c.do(t, "PATCH", path+"/a", `{"spec": {"size": 8}}`, merge), http.StatusUnprocessableEntity, "")
 }

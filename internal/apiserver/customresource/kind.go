@@ -48,15 +48,17 @@ func kindsOf(
 	c := &converter{hooks: hooks}
 	if by := crd.Spec.Conversion; by != nil && by.Strategy == apiextensionsv1.WebhookConverter {
 		c.by = by.Webhook
-		stored.kind.Upgrade = func(obj api.Object) (api.Object, error) {
-			converted, err := c.convert(context.Background(), []api.Object{obj}, stored)
-			if err != nil {
-				return nil, err
-			}
-			return converted[0], nil
-		}
 	}
 	for _, v := range out {
+		if c.by != nil {
+			v.kind.Upgrade = func(obj api.Object) (api.Object, error) {
+				converted, err := c.convert(context.Background(), []api.Object{obj}, v)
+				if err != nil {
+					return nil, err
+				}
+				return converted[0], nil
+			}
+		}
 		if v != stored {
 			v.kind.As = &api.Conversion{
 				Of: v.kind.GVK().GroupKind(),

@@ -101,7 +101,7 @@ func (s *syncer) checkCascade(ctx context.Context, uid types.UID) error {
 			if owned, err := s.ownedBy(ctx, obj, uid, visited); err != nil {
 				return err
 			} else if owned {
-				return fmt.Errorf("that would also delete %s: use `wherry delete` to remove both", r.Key)
+				return fmt.Errorf("that would also delete %s: use `wherry delete` to remove both", k.Key(r.Namespace, r.Name))
 			}
 		}
 	}
