@@ -12,7 +12,7 @@ import (
 // a kind has only the rules that are specific to its version: on a write, its Validate and
 // ValidateUpdate check the object as the client sent it. Then the object is converted, and the
 // stored kind's defaulting, admission and validation follow. Default, OnCreate, OnUpdate, OnStatus,
-// SpecOf, Grace and Fields are nil. Without Columns, the kind uses the stored kind's columns.
+// SpecOf, Grace and Fields are nil, except for custom resources. Without Columns, the kind uses the stored kind's columns.
 type Conversion struct {
 	// Of is the stored kind. It is in the same table, and its As is nil.
 	Of schema.GroupKind
@@ -45,6 +45,15 @@ func (k *Kind) Stored() *Kind {
 		return k.stored
 	}
 	return k
+}
+
+// WriteRules returns the kind whose rules separate spec and status in a write of k. Each version of a custom resource
+// has its own rules, since only some versions may have /status.
+func (k *Kind) WriteRules() *Kind {
+	if k.Schema != nil {
+		return k
+	}
+	return k.Stored()
 }
 
 // ToStored converts an object of this kind to the stored kind. The result may share parts with obj.

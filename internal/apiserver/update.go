@@ -270,11 +270,12 @@ func (s *storeWriter) replace(
 	old := asked.Old
 	sub := w.target.Subresource
 	o := w.options
-	way, _ := k.Subresource(sub)
+	rules := requested.WriteRules()
+	way, _ := rules.Subresource(sub)
 	if err := preconditions(k, r, old, obj, sub); err != nil {
 		return api.Value{}, false, err
 	}
-	restore := func(obj api.Object) { k.Restore(obj, old, sub) }
+	restore := func(obj api.Object) { rules.Restore(obj, old, sub) }
 	var track func(api.Object) error
 	if !w.applied {
 		track = func(obj api.Object) error {
@@ -288,7 +289,7 @@ func (s *storeWriter) replace(
 	if err != nil {
 		return api.Value{}, false, err
 	}
-	if k.SpecOf != nil && !way.ByServer && !equality.Semantic.DeepEqual(k.SpecOf(obj), k.SpecOf(old)) {
+	if rules.SpecOf != nil && !way.ByServer && !equality.Semantic.DeepEqual(rules.SpecOf(obj), rules.SpecOf(old)) {
 		obj.SetGeneration(old.GetGeneration() + 1)
 	}
 	// Admission may have undone the only change, which the managed fields have already recorded.

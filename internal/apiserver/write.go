@@ -167,18 +167,19 @@ func (s *storeWriter) prepare(
 			return nil, err
 		}
 	}
+	onCreate := r.Requested.WriteRules().OnCreate
 	r.Settle = func(obj api.Object) {
 		switch {
 		case restore != nil:
 			restore(obj)
-		case k.OnCreate != nil:
-			k.OnCreate(obj)
+		case onCreate != nil:
+			onCreate(obj)
 		}
 		if k.Default != nil {
 			k.Default(obj)
 		}
 	}
-	if r.Operation == admission.Create && k.OnCreate != nil {
+	if r.Operation == admission.Create && onCreate != nil {
 		r.Settle(obj)
 	}
 	return admitted(ctx, s.admit, r)

@@ -123,11 +123,17 @@ func (c *cluster) defineRoutes(t *testing.T) *converter {
 	server := httptest.NewTLSServer(hook)
 	t.Cleanup(server.Close)
 	ca := base64.StdEncoding.EncodeToString(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
-	c.expect(t, 201, "", "POST", path.Dir(routesDefinition), fmt.Sprintf(routes, server.URL, ca), "Content-Type: application/yaml")
+	c.establishRoutes(t, fmt.Sprintf(routes, server.URL, ca))
+	return hook
+}
+
+// establishRoutes creates a definition of routes and accepts its names.
+func (c *cluster) establishRoutes(t *testing.T, definition string) {
+	t.Helper()
+	c.expect(t, 201, "", "POST", path.Dir(routesDefinition), definition, "Content-Type: application/yaml")
 	c.expect(t, 200, "", "PATCH", routesDefinition+"/status", `{"status":{
 		"acceptedNames":{"plural":"routes","singular":"route","kind":"Route","listKind":"RouteList"},
 		"conditions":[{"type":"Established","status":"True","reason":"Test","message":"test"}]}}`, merge)
-	return hook
 }
 
 // storeRoutesAsV2 changes the storage version of routes, and waits until the change is in effect.
@@ -237,4 +243,27 @@ func TestConversionWebhook(t *testing.T) {
 	hook.hang.Store(false)
 	hook.fail.Store(true)
 	do(500, "conversion webhook for routes.example.com failed: no route", "POST", pathV1, `{"metadata":{"name":"r3"},"host":"c:3"}`)
+}
+
+// TestStatusRulesFollowTheRequestVersion writes a custom resource whose storage version has no /status through a version
+// that has it. A user who may write only /status must not change the spec.
+func TestStatusRulesFollowTheRequestVersion(t *testing.T) {
+	c := start(t, options{})
+	c.establishRoutes(t, `
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: routes.example.com}
+spec:
+  group: example.com
+  scope: Cluster
+  names: {plural: routes, kind: Route}
+  versions:
+  - {name: v1, served: true, storage: true, schema: &any {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}
+  - {name: v2, served: true, storage: false, schema: *any, subresources: {status: {}}}
+`)
+	c.expect(t, 201, `"spec":1}`, "POST", pathV2, `{"metadata":{"name":"r"},"spec":1,"status":1}`)
+	c.expect(t, 200, `"spec":1,"status":2}`, "PATCH", pathV2+"/r/status", `{"spec":2,"status":2}`, merge)
+	c.expect(t, 200, `"generation":1,`, "GET", pathV2+"/r", "")
+	c.expect(t, 200, `"spec":3,"status":2}`, "PATCH", pathV2+"/r", `{"spec":3,"status":3}`, merge)
+	c.expect(t, 200, `"spec":4,"status":4}`, "PATCH", pathV1+"/r", `{"spec":4,"status":4}`, merge)
 }

@@ -323,7 +323,7 @@ func notOwned(k *api.Kind, subresource string) map[fieldpath.APIVersion]fieldpat
 	set := fieldpath.NewSet(fieldpath.MakePathOrDie("status"))
 	if subresource == "status" {
 		set = fieldpath.NewSet(fieldpath.MakePathOrDie("spec"))
-		if k.Stored().StatusKeepsMeta {
+		if k.WriteRules().StatusKeepsMeta {
 			set.Insert(fieldpath.MakePathOrDie("metadata"))
 		}
 	}
