@@ -135,7 +135,7 @@ func (s *storeWriter) insert(
 		if err != nil {
 			return false, err
 		}
-		if err := checkReserve(r.Node, record); err != nil {
+		if err := checkRoom(r.Node, record); err != nil {
 			return false, err
 		}
 		changes = append(changes, store.Change{Op: store.Put, If: store.Cond{Absent: true}, Key: key, Record: record})

@@ -265,22 +265,3 @@ func mergePodConditions(old, reported []corev1.PodCondition) []corev1.PodConditi
 	}
 	return out
 }
-
-// reservedBytes is the room that a node must leave in each object.
-const reservedBytes = 64 << 10
-
-// checkReserve keeps a node from filling an object: nobody could taint a full Node, or delete a full pod. node is "" for other users.
-func checkReserve(node string, r *api.Record) error {
-	if node == "" {
-		return nil
-	}
-	size := r.Len()
-	for key, value := range r.Index.Labels { // the store has them twice
-		size += len(key) + len(value)
-	}
-	limit := store.Limits{}.WithDefaults().CommandBytes - reservedBytes
-	if size > limit {
-		return apierr.TooLarge("a node's write of %d bytes is over the limit of %d", size, limit)
-	}
-	return nil
-}

@@ -40,7 +40,7 @@ type write struct {
 	patch bool
 	// scale means that the client writes the object as a Scale.
 	scale bool
-	// brief means that the server has reduced a node's status to the minimum, so checkReserve does not apply.
+	// brief means that the server has reduced a node's status to the minimum, so checkRoom does not apply.
 	brief bool
 	// absent returns the object to create if none exists. If absent is nil, the
 	// result is a 404.
@@ -297,11 +297,8 @@ func (s *storeWriter) replace(
 	if w.applied || hasNewTimes {
 		patch.KeepTimes(old, obj)
 	}
-	next, err := k.Record(obj)
+	next, err := fittingRecord(asked, r, w)
 	if err != nil {
-		return api.Value{}, false, err
-	}
-	if err := checkReserve(asked.Node, next); err != nil && !w.brief {
 		return api.Value{}, false, err
 	}
 	warned := append(warnings(requested, obj, old, sub), asked.Warnings...)

@@ -93,8 +93,18 @@ func appendKey(b []byte, k api.Key) []byte {
 	return appendString(b, k.Name)
 }
 
+// EncodedLen returns the number of bytes that a record takes in a command, with its key and index.
+func EncodedLen(r *api.Record) int {
+	return len(appendRecordHead(make([]byte, 0, 512), r)) + r.Len()
+}
+
 // appendRecord appends a record without its revision.
 func appendRecord(b []byte, r *api.Record) []byte {
+	return r.AppendTo(appendRecordHead(b, r))
+}
+
+// appendRecordHead appends all that precedes the message of a record.
+func appendRecordHead(b []byte, r *api.Record) []byte {
 	b = appendKey(b, r.Key)
 	b = appendString(b, r.UID)
 	var flags byte
@@ -110,8 +120,7 @@ func appendRecord(b []byte, r *api.Record) []byte {
 		}
 		return b
 	})
-	b = binary.AppendUvarint(b, uint64(r.Len()))
-	return r.AppendTo(b)
+	return binary.AppendUvarint(b, uint64(r.Len()))
 }
 
 // appendBlock appends the output of f, prefixed with its length, so that a reader can recognize a

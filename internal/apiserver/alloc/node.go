@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -42,6 +43,7 @@ func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, fie
 		}
 		own[i] = p
 	}
+	lingering := rangesOfOrphans(s, n.Name)
 	for i, pods := range a.cfg.Pods {
 		bits := nodeBits(pods.Addr())
 		all := count(pods, bits)
@@ -50,7 +52,11 @@ func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, fie
 			if j == all {
 				return nil, field.ErrorList{field.InternalError(path, fmt.Errorf("no range of /%d is left in %s", bits, pods))}
 			}
-			if p := netip.PrefixFrom(nth(pods, bits, (start+j)%all), bits); r.acquire(rangeKey(p.String())) {
+			p := netip.PrefixFrom(nth(pods, bits, (start+j)%all), bits)
+			if lingering[p] {
+				continue
+			}
+			if r.acquire(rangeKey(p.String())) {
 				own[i] = p
 			}
 		}
@@ -60,9 +66,36 @@ func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, fie
 	return r.changes, nil
 }
 
+// rangesOfOrphans returns the ranges in which pods of deleted nodes, other than except, still list an address. Until those
+// pods end, Services and network policies would mistake a new node's pods for them.
+func rangesOfOrphans(s *store.Snapshot, except string) map[netip.Prefix]bool {
+	out := map[netip.Prefix]bool{}
+	for pod := range s.Scan("pods", "", api.Key{}) {
+		fields := pod.Index.Fields
+		node := fields.Get("spec.nodeName")
+		if _, exists := s.Get(api.Key{Resource: "nodes", Name: node}); exists || node == except {
+			continue
+		}
+		if podstate.TerminalPhase(corev1.PodPhase(fields.Get("status.phase"))) {
+			continue
+		}
+		for text := range strings.SplitSeq(fields.Get("status.podIPs"), ",") {
+			if ip, err := netip.ParseAddr(text); err == nil {
+				out[rangeOf(ip)] = true
+			}
+		}
+	}
+	return out
+}
+
+// rangeOf returns the pod range that contains ip.
+func rangeOf(ip netip.Addr) netip.Prefix {
+	return netip.PrefixFrom(ip, nodeBits(ip)).Masked()
+}
+
 // InPodRange reports whether ip is in the pod range of a node.
 func InPodRange(s *store.Snapshot, ip netip.Addr) bool {
-	_, taken := s.Get(rangeKey(netip.PrefixFrom(ip, nodeBits(ip)).Masked().String()))
+	_, taken := s.Get(rangeKey(rangeOf(ip).String()))
 	return taken
 }
 
