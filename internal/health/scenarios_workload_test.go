@@ -158,6 +158,13 @@ func workloadScenarios() []scenario {
 			edit:    `s/pods: "1"/pods: "9"/`,
 		},
 		{
+			name:    "a quota allows no ReplicaSet",
+			want:    "deployment default/app: PodsRefused",
+			prepare: applying(`{kind: ResourceQuota, metadata: {name: small}, spec: {hard: {count/replicasets.apps: "0"}}}`),
+			cause:   applying(deployment("app", "image: good", "")),
+			edit:    `s/apps: "0"/apps: "9"/`,
+		},
+		{
 			name:    "the workload of an Ingress is stopped",
 			want:    "deployment default/web: ScaledToZero",
 			prepare: applying(ingress("name: web", "web", "")),

@@ -176,9 +176,9 @@ func checkRollout(s *search, key api.Key, d *appsv1.Deployment) {
 	if known != nil && rollsOut {
 		blameRollout(s, known, d)
 	}
-	refusal := deploymentCondition(d, appsv1.DeploymentReplicaFailure)
+	refusal, refused := refusalOf(d)
 	switch {
-	case refusal.Status == corev1.ConditionTrue:
+	case refused:
 		f := s.add(&Finding{
 			Key:      key,
 			Aspect:   refusalAspect(s, key),
@@ -198,6 +198,15 @@ func checkRollout(s *search, key api.Key, d *appsv1.Deployment) {
 			Remedy: undoRollout(s, key),
 		})
 	}
+}
+
+// refusalOf returns the condition which says that the API refuses a Deployment's ReplicaSet or its pods.
+func refusalOf(d *appsv1.Deployment) (appsv1.DeploymentCondition, bool) {
+	if c := deploymentCondition(d, appsv1.DeploymentProgressing); c.Reason == "ReplicaSetCreateError" {
+		return c, true
+	}
+	c := deploymentCondition(d, appsv1.DeploymentReplicaFailure)
+	return c, c.Status == corev1.ConditionTrue
 }
 
 // podsFail reports whether a workload's finding says that its pods keep crashing, or have been unready for too long.
