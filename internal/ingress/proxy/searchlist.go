@@ -5,14 +5,13 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/miekg/dns"
 )
 
 const resolvConf = "/etc/resolv.conf"
 
-// dialOutsideZone resolves a name with a dot without searching the home zone, which may be empty. Any tenant can take a name
+// dialOutsideZone resolves a name without searching the home zone, which may be empty. Any tenant can take a name
 // such as sso.auth.svc.cluster.local.home.arpa. noded leaves the zone out of a pod's search list, but ingressd may be older than the zone.
 func dialOutsideZone(address, zone, confPath string, dial func(string) (net.Conn, error)) (conn net.Conn, err error) {
 	host, port, err := net.SplitHostPort(address)
@@ -33,8 +32,7 @@ func dialOutsideZone(address, zone, confPath string, dial func(string) (net.Conn
 func namesToTry(host, zone, confPath string) []string {
 	_, err := netip.ParseAddr(host)
 	isAddress := err == nil
-	isShort := !strings.Contains(host, ".") // it may be meant for the zone
-	if zone == "" || isAddress || isShort {
+	if zone == "" || isAddress {
 		return []string{host}
 	}
 	conf, err := dns.ClientConfigFromFile(confPath)

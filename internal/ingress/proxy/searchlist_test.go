@@ -19,7 +19,7 @@ func TestSearchListLeadsToNoTenantsHost(t *testing.T) {
 		{"a public name", "example.com", "home.arpa", "example.com.cluster.local.:80 example.com.:80"},
 		{"a name in the zone", "sso.home.arpa", "home.arpa", "sso.home.arpa.cluster.local.:80 sso.home.arpa.:80"},
 		{"an absolute name", "example.com.", "home.arpa", "example.com.:80"},
-		{"a short name", "sso", "home.arpa", "sso:80"},
+		{"a short name", "sso", "home.arpa", "sso.cluster.local.:80 sso.:80"},
 		{"an address", "192.0.2.1", "home.arpa", "192.0.2.1:80"},
 		{"a zone of its own", "example.com", "apps.home.arpa", "example.com:80"},
 		{"no zone", "example.com", "", "example.com:80"},
