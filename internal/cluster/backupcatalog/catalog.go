@@ -174,7 +174,7 @@ func (c *Catalog) schedule(e *Entry) {
 
 // template returns what is needed to create a claim again, with the capacity of its volume.
 func template(claim *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) *corev1.PersistentVolumeClaim {
-	t := claims.Template(claim)
+	t := claims.LimitedTemplate(claim)
 	t.UID = claim.UID
 	t.Spec.Resources.Requests = v.Spec.Capacity
 	if claims.Replicated(v) {

@@ -144,11 +144,17 @@ func (b *bed) deleteClaim(series string) {
 // schedule sets the annotation with the schedule of a claim.
 func (b *bed) schedule(name, text string) {
 	b.Helper()
+	b.annotate(name, map[string]string{claims.BackupSchedule: text})
+}
+
+// annotate replaces the annotations of a claim.
+func (b *bed) annotate(name string, annotations map[string]string) {
+	b.Helper()
 	key := api.Key{Resource: "persistentvolumeclaims", Namespace: shop, Name: name}
 	claim, err := store.Get[*corev1.PersistentVolumeClaim](b.snapshot(), key)
 	b.no(err)
 	claim = claim.DeepCopy()
-	claim.Annotations = map[string]string{claims.BackupSchedule: text}
+	claim.Annotations = annotations
 	b.put(key.Resource, claim)
 }
 

@@ -84,7 +84,9 @@ func sendOutcomes(
 
 // submit records the requests of an administrator, and retries on conflict. With validate_only it records nothing.
 func (a *Scheduler) submit(ctx context.Context, r *wherryv1.RunBackupsRequest) ([]request, error) {
-	for conflicts := 0; ; conflicts++ {
+	left := slices.Compact(slices.Sorted(slices.Values(r.GetSeries())))
+	var recorded []request
+	for conflicts := 0; ; {
 		v, err := a.enter(ctx)
 		if err != nil {
 			return nil, err
@@ -92,30 +94,54 @@ func (a *Scheduler) submit(ctx context.Context, r *wherryv1.RunBackupsRequest) (
 		if r.GetTask() == wherryv1.BackupTask_BACKUP_TASK_UNSPECIFIED {
 			return nil, apierr.Required("task")
 		}
-		requests, command, err := planRequests(v, r.GetTask(), r.GetSeries())
+		requests, changes, err := planRequests(v, r.GetTask(), left)
 		if err != nil || len(requests) == 0 || r.GetValidateOnly() {
 			return requests, err
 		}
-		_, err = v.Store.Commit(ctx, command)
-		if _, conflict := errors.AsType[*store.CompareError](err); !conflict || conflicts == maxConflicts {
-			return requests, err
+		n := fitting(changes)
+		_, err = v.Store.Commit(ctx, store.Command{Changes: changes[:n]})
+		if _, conflict := errors.AsType[*store.CompareError](err); conflict && conflicts < maxConflicts {
+			conflicts++
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		recorded = append(recorded, requests[:n]...)
+		left = left[n:]
+		if len(left) == 0 {
+			return recorded, nil
 		}
 	}
 }
 
-// planRequests returns one command for all series, so that the claims of a pod need only one backup.
-func planRequests(v view, kind wherryv1.BackupTask, names []string) ([]request, store.Command, error) {
+// fitting returns how many of the changes go into the next command. Requests are recorded together where possible, so that the
+// claims of a pod need only one backup.
+func fitting(changes []store.Change) int {
+	const maxBytes = 1 << 20
+	size := 0
+	for i, c := range changes {
+		size += store.EncodedLen(c.Record)
+		if size > maxBytes {
+			return max(i, 1)
+		}
+	}
+	return len(changes)
+}
+
+// planRequests returns a request and a change for each series.
+func planRequests(v view, kind wherryv1.BackupTask, names []string) ([]request, []store.Change, error) {
 	var requests []request
-	var command store.Command
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+	var changes []store.Change
+	for _, name := range names {
 		e := v.Find(name)
 		if e == nil {
-			return nil, command, apierr.NotFound("series", name)
+			return nil, nil, apierr.NotFound("series", name)
 		}
 		series := e.Series
 		r, err := addRequest(&series, kind, v.now)
 		if err != nil {
-			return nil, command, err
+			return nil, nil, err
 		}
 		unchanged := store.Cond{Absent: true}
 		if stored, ok := v.snap.Get(v.Key(name)); ok {
@@ -123,12 +149,12 @@ func planRequests(v view, kind wherryv1.BackupTask, names []string) ([]request, 
 		}
 		write, err := record.Put(v.Key(name), series, unchanged)
 		if err != nil {
-			return nil, command, err
+			return nil, nil, err
 		}
 		requests = append(requests, r)
-		command.Changes = append(command.Changes, write)
+		changes = append(changes, write)
 	}
-	return requests, command, nil
+	return requests, changes, nil
 }
 
 // addRequest notes a request in a series. The state's series can be neither closed nor forgotten.

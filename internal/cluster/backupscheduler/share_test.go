@@ -294,3 +294,28 @@ func TestWithdrawnBackupsDelayNoOtherNamespace(t *testing.T) {
 		b.Error("the other namespace has had no turn in two hours")
 	})
 }
+
+// TestLargeClaimsBlockNoRequest requests the backups of all claims, while those of one namespace are as large as possible.
+func TestLargeClaimsBlockNoRequest(t *testing.T) {
+	for _, c := range []struct {
+		name       string
+		claims     int
+		annotation string
+	}{
+		{"a claim that is six times as long in JSON", 1, strings.Repeat("\x01", 262000)},
+		{"more claims than fit into one command", 60, strings.Repeat("x", 30000)},
+	} {
+		run(t, c.name, func(b *bed) {
+			all := []string{b.addClaimIn("office", "data", "n1"), b.addClaimIn("zoo", "data", "n1")}
+			for i := range c.claims {
+				name := fmt.Sprint("large", i)
+				all = append(all, b.addClaim(name, "n1"))
+				b.annotate(name, map[string]string{"padding": c.annotation})
+			}
+			b.request(wherryv1.BackupTask_BACKUP_TASK_BACKUP, all...)
+			for _, series := range all {
+				b.equal("requests for "+series, b.entry(series).Backup.Requested, uint64(1))
+			}
+		})
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/anypb"
@@ -16,6 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/volumes/inplace"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
 )
 
@@ -139,6 +141,7 @@ func (v Volumes) ListDeletedVolumes(_ *internalv1.ListDeletedVolumesRequest, str
 	if err != nil {
 		return err
 	}
+	limitTemplates(list.Items)
 	for i := range list.Items {
 		volume, err := api.ToAny(&list.Items[i])
 		if err != nil {
@@ -149,6 +152,26 @@ func (v Volumes) ListDeletedVolumes(_ *internalv1.ListDeletedVolumesRequest, str
 		}
 	}
 	return nil
+}
+
+// templatesPerNamespace is the bytes that the templates of a namespace's claims may take in the list of deleted volumes. The
+// control plane refuses the whole list if it is too long.
+const templatesPerNamespace = 4 << 20
+
+// limitTemplates removes the templates beyond each namespace's share, beginning with the oldest volumes. Such a volume can still
+// be restored, but its claim then has no labels and annotations.
+func limitTemplates(deleted []corev1.PersistentVolume) {
+	sizes := map[string]int{}
+	for _, v := range slices.Backward(deleted) {
+		namespace := ""
+		if v.Spec.ClaimRef != nil {
+			namespace = v.Spec.ClaimRef.Namespace
+		}
+		sizes[namespace] += len(v.Annotations[claims.TemplateAnnotation])
+		if sizes[namespace] > templatesPerNamespace {
+			delete(v.Annotations, claims.TemplateAnnotation)
+		}
+	}
 }
 
 // UndeleteVolume implements internalv1.NodeServer.

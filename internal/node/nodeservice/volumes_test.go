@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -23,6 +24,7 @@ import (
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
 )
 
@@ -274,5 +276,33 @@ func TestVolumeIsMeasured(t *testing.T) {
 	disks := volumedata.Disks(func(string) (volumedata.Client, error) { return serveDisk(t, &disk{}), nil })
 	if data, arrived, err := disks.Measure(t.Context(), "n1", "data"); data != 2 || arrived != 1 || err != nil {
 		t.Errorf("got %d and %d bytes, %v; want 2 and 1", data, arrived, err)
+	}
+}
+
+// TestLargeClaimsHideNoDeletedVolume has a namespace whose deleted volumes would exceed the limit of the node's list.
+func TestLargeClaimsHideNoDeletedVolume(t *testing.T) {
+	deleted := func(namespace, name string) corev1.PersistentVolume {
+		claim := &corev1.PersistentVolumeClaim{}
+		claim.Namespace = namespace
+		claim.Name = name
+		claim.Annotations = map[string]string{"padding": strings.Repeat("x", 30000)}
+		v := claims.LocalVolume(name, claim, &storagev1.StorageClass{}, "n1")
+		v.Spec.AccessModes = slices.Repeat([]corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, 3000)
+		described := claims.Description(v)
+		described.Name = name
+		return *described
+	}
+	all := []corev1.PersistentVolume{deleted("shop", "db")}
+	for i := range 1200 {
+		all = append(all, deleted("tenant", fmt.Sprint("v", i)))
+	}
+	list, err := serveDisk(t, &disk{deleted: all}).Deleted(t.Context())
+	if err != nil || len(list) != len(all) {
+		t.Fatalf("got %d volumes and the error %v, want %d", len(list), err, len(all))
+	}
+	for _, v := range []*corev1.PersistentVolume{&list[0], &list[len(list)-1]} {
+		if claims.TemplateOf(v) == nil {
+			t.Errorf("%s is the newest volume of its namespace, but has lost the template of its claim", v.Name)
+		}
 	}
 }

@@ -30,7 +30,7 @@ const (
 // gets the managedFields that the write has.
 const RestoreManager = "wherry-restore"
 
-// maxTemplate limits the annotation TemplateAnnotation, in bytes.
+// maxTemplate limits the JSON of a template in the annotation TemplateAnnotation and in the catalog of backups, in bytes.
 const maxTemplate = 32 << 10
 
 // Template returns a claim as its authors have written it, without what binds it to a volume. A claim that
@@ -55,6 +55,43 @@ func Template(c *corev1.PersistentVolumeClaim) *corev1.PersistentVolumeClaim {
 	return t
 }
 
+// LimitedTemplate is like Template, but for a claim that is too large, it returns only what the claim needs to get a volume.
+func LimitedTemplate(c *corev1.PersistentVolumeClaim) *corev1.PersistentVolumeClaim {
+	t := Template(c)
+	if _, fits := encodeTemplate(t); fits {
+		return t
+	}
+	size := corev1.ResourceList{corev1.ResourceStorage: *t.Spec.Resources.Requests.Storage()}
+	return &corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{Namespace: t.Namespace, Name: t.Name},
+		Spec: corev1.PersistentVolumeClaimSpec{
+			AccessModes:      distinctModes(t.Spec.AccessModes),
+			Resources:        corev1.VolumeResourceRequirements{Requests: size},
+			StorageClassName: t.Spec.StorageClassName,
+			VolumeMode:       t.Spec.VolumeMode,
+		},
+	}
+}
+
+// encodeTemplate returns the JSON of a template, and reports whether it is within maxTemplate.
+func encodeTemplate(t *corev1.PersistentVolumeClaim) (text string, fits bool) {
+	if t.Size() > maxTemplate { // cheaper than JSON, and never longer
+		return "", false
+	}
+	b, _ := json.Marshal(t) // API types always marshal
+	return string(b), len(b) <= maxTemplate
+}
+
+// distinctModes removes repetitions, of which Kubernetes accepts any number.
+func distinctModes(modes []corev1.PersistentVolumeAccessMode) (distinct []corev1.PersistentVolumeAccessMode) {
+	for _, mode := range modes {
+		if !slices.Contains(distinct, mode) {
+			distinct = append(distinct, mode)
+		}
+	}
+	return distinct
+}
+
 // OwnAnnotations returns the annotations of a claim that still apply when it is created again.
 func OwnAnnotations(c *corev1.PersistentVolumeClaim) map[string]string {
 	ofBinding := []string{"pv.kubernetes.io", "volume.kubernetes.io", "volume.beta.kubernetes.io"}
@@ -76,12 +113,12 @@ func WithTemplate(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) *
 	if ForPod(c) {
 		return v
 	}
-	text, _ := json.Marshal(Template(c)) // API types always marshal
-	if len(text) > maxTemplate || v.Annotations[TemplateAnnotation] == string(text) {
+	text, fits := encodeTemplate(Template(c))
+	if !fits || v.Annotations[TemplateAnnotation] == text {
 		return v
 	}
 	next := v.DeepCopy()
-	metav1.SetMetaDataAnnotation(&next.ObjectMeta, TemplateAnnotation, string(text))
+	metav1.SetMetaDataAnnotation(&next.ObjectMeta, TemplateAnnotation, text)
 	return next
 }
 
@@ -116,6 +153,7 @@ func TemplateOf(v *corev1.PersistentVolume) *corev1.PersistentVolumeClaim {
 // brought back when the volume is gone.
 func Description(v *corev1.PersistentVolume) *corev1.PersistentVolume {
 	d := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{UID: v.UID}, Spec: v.Spec}
+	d.Spec.AccessModes = distinctModes(v.Spec.AccessModes)
 	for _, key := range []string{TemplateAnnotation, TransferAnnotation, StampAnnotation, Replaced, WasReplicated} {
 		if value, has := v.Annotations[key]; has {
 			metav1.SetMetaDataAnnotation(&d.ObjectMeta, key, value)
