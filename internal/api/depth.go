@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protowire"
 
@@ -24,6 +25,8 @@ type shape struct {
 	fields map[protowire.Number]*shape
 	// lists has the repeated fields of any type.
 	lists map[protowire.Number]bool
+	// texts has the fields that contain strings.
+	texts map[protowire.Number]bool
 	// entry is set for an entry of a map, which is encoded as a message with a key and a value.
 	entry bool
 }
@@ -47,14 +50,18 @@ func (n nesting) build(t reflect.Type) *shape {
 	case kind == reflect.Pointer, kind == reflect.Slice:
 		return n.build(t.Elem())
 	case kind == reflect.Map:
-		return &shape{fields: map[protowire.Number]*shape{2: n.build(t.Elem())}, entry: true}
+		return &shape{
+			fields: map[protowire.Number]*shape{2: n.build(t.Elem())},
+			texts:  map[protowire.Number]bool{1: true, 2: isText(t.Elem())},
+			entry:  true,
+		}
 	case kind != reflect.Struct:
 		return nil
 	}
 	if s := n[t]; s != nil {
 		return s
 	}
-	s := &shape{fields: map[protowire.Number]*shape{}, lists: map[protowire.Number]bool{}}
+	s := &shape{fields: map[protowire.Number]*shape{}, lists: map[protowire.Number]bool{}, texts: map[protowire.Number]bool{}}
 	n[t] = s
 	for i := range t.NumField() {
 		parts := strings.Split(t.Field(i).Tag.Get("protobuf"), ",")
@@ -65,16 +72,26 @@ func (n nesting) build(t reflect.Type) *shape {
 			f := t.Field(i).Type
 			s.fields[protowire.Number(number)] = n.build(f)
 			s.lists[protowire.Number(number)] = f.Kind() == reflect.Slice && f.Elem().Kind() != reflect.Uint8
+			s.texts[protowire.Number(number)] = isText(f)
 		}
 	}
 	return s
 }
 
+// isText reports whether a field of type t is encoded as strings.
+func isText(t reflect.Type) bool {
+	if t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
+		return isText(t.Elem())
+	}
+	return t.Kind() == reflect.String
+}
+
 // check rejects a message that is nested too deeply, has more than maxItems items in its lists, or is malformed. It cannot leave
 // malformed messages to Kubernetes' decoders, which accept some of them and would then read what no check has seen.
-func (s *shape) check(msg []byte, maxItems int) error {
+// badText reports whether a string is not valid UTF-8.
+func (s *shape) check(msg []byte, maxItems int) (badText bool, err error) {
 	if s == nil {
-		return nil
+		return false, nil
 	}
 	type level struct {
 		shape *shape
@@ -90,33 +107,39 @@ func (s *shape) check(msg []byte, maxItems int) error {
 		}
 		num, typ, k := protowire.ConsumeTag(top.rest)
 		if k < 0 {
-			return apierr.BadRequest("malformed message: %v", protowire.ParseError(k))
+			return false, apierr.BadRequest("malformed message: %v", protowire.ParseError(k))
 		}
 		m := protowire.ConsumeFieldValue(num, typ, top.rest[k:])
 		if m < 0 {
-			return apierr.BadRequest("malformed message: %v", protowire.ParseError(m))
+			return false, apierr.BadRequest("malformed message: %v", protowire.ParseError(m))
 		}
 		// The decoders ignore the wire types in an entry: they would take a number for a length, and read beyond the entry.
 		if top.shape.entry && typ != protowire.BytesType {
-			return apierr.BadRequest("malformed message: wire type %d in an entry of a map", typ)
+			return false, apierr.BadRequest("malformed message: wire type %d in an entry of a map", typ)
 		}
 		if top.shape.lists[num] {
 			items++
 		}
 		if items > maxItems {
-			return apierr.BadRequest("%w", safejson.ErrItems)
+			return false, apierr.BadRequest("%w", safejson.ErrItems)
 		}
 		value := top.rest[k : k+m]
 		top.rest = top.rest[k+m:]
 		inner := top.shape.fields[num]
-		if inner == nil || typ != protowire.BytesType {
+		if typ != protowire.BytesType {
+			continue
+		}
+		value, _ = protowire.ConsumeBytes(value)
+		if inner == nil {
+			if top.shape.texts[num] && !utf8.Valid(value) {
+				badText = true
+			}
 			continue
 		}
 		if len(stack) > maxDepth {
-			return apierr.BadRequest("messages are nested more than %d deep", maxDepth)
+			return false, apierr.BadRequest("messages are nested more than %d deep", maxDepth)
 		}
-		value, _ = protowire.ConsumeBytes(value)
 		stack = append(stack, level{inner, value})
 	}
-	return nil
+	return badText, nil
 }

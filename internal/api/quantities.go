@@ -36,16 +36,23 @@ type protoUnmarshaler interface{ Unmarshal([]byte) error }
 
 // unmarshalMessage decodes a protobuf message of a client. Its lists may have maxItems items together.
 func unmarshalMessage(encoded []byte, into protoUnmarshaler, maxItems int) error {
-	if err := shapeOf(reflect.TypeOf(into)).check(encoded, maxItems); err != nil {
+	badText, err := shapeOf(reflect.TypeOf(into)).check(encoded, maxItems)
+	if err != nil {
 		return err
 	}
-	err := quantities.CheckProtobuf(encoded, func(spoiled []byte) error {
+	err = quantities.CheckProtobuf(encoded, func(spoiled []byte) error {
 		return emptyLike(into).(protoUnmarshaler).Unmarshal(spoiled)
 	})
 	if err != nil {
 		return err
 	}
-	return into.Unmarshal(encoded)
+	if err := into.Unmarshal(encoded); err != nil {
+		return err
+	}
+	if badText {
+		repairText(into)
+	}
+	return nil
 }
 
 // emptyLike returns a pointer to a new value of the type to which pointer points.
