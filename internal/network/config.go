@@ -104,6 +104,8 @@ type PodConfig struct {
 	Addresses []netip.Addr
 	// Reserved has the addresses that count as free only if no other address is.
 	Reserved []netip.Addr
+	// Withheld has addresses that the pod must not get, even if they are in Addresses.
+	Withheld []netip.Addr
 }
 
 // Pod is an attached pod, as returned by Attach and List.

@@ -1,9 +1,11 @@
 package network
 
 import (
+	"errors"
 	"net/netip"
 	"testing"
 
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/network/nft"
 )
@@ -231,13 +233,13 @@ func text(err error) string {
 
 func TestPool(t *testing.T) {
 	var p pool
-	if _, err := p.take("early", netip.Addr{}); err == nil {
+	if _, err := p.take("early", netip.Addr{}, avoided{}); err == nil {
 		t.Error("an address without a range")
 	}
 	p.setRange(prefix("10.1.0.0/29"))
 	var got []netip.Addr
 	for _, id := range []string{"a", "b", "c"} {
-		a, err := p.take(id, netip.Addr{})
+		a, err := p.take(id, netip.Addr{}, avoided{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -247,26 +249,26 @@ func TestPool(t *testing.T) {
 		t.Errorf("first addresses %v", got)
 	}
 	p.free("a")
-	if a, err := p.take("d", netip.Addr{}); a != addr("10.1.0.4") || err != nil {
+	if a, err := p.take("d", netip.Addr{}, avoided{}); a != addr("10.1.0.4") || err != nil {
 		t.Errorf("a released address was reused immediately: %v, %v", a, err)
 	}
-	if a, err := p.take("b", netip.Addr{}); a != addr("10.1.0.2") || err != nil {
+	if a, err := p.take("b", netip.Addr{}, avoided{}); a != addr("10.1.0.2") || err != nil {
 		t.Errorf("b got another address: %v, %v", a, err)
 	}
-	if _, err := p.take("e", addr("10.1.0.3")); err == nil {
+	if _, err := p.take("e", addr("10.1.0.3"), avoided{}); err == nil {
 		t.Error("an address was assigned twice")
 	}
 	for _, id := range []string{"f", "g", "h"} {
-		if _, err := p.take(id, netip.Addr{}); err != nil {
+		if _, err := p.take(id, netip.Addr{}, avoided{}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if a, err := p.take("i", netip.Addr{}); err == nil {
+	if a, err := p.take("i", netip.Addr{}, avoided{}); err == nil {
 		t.Errorf("seventh of six addresses: %v", a)
 	}
 	p.free("b")
 	p.setRange(prefix("10.2.0.0/29"))
-	if a, err := p.take("i", netip.Addr{}); a != addr("10.2.0.1") || err != nil {
+	if a, err := p.take("i", netip.Addr{}, avoided{}); a != addr("10.2.0.1") || err != nil {
 		t.Errorf("after the range changed: %v, %v", a, err)
 	}
 }
@@ -275,8 +277,24 @@ func TestReservedAddressesAreTheLastChoice(t *testing.T) {
 	var p pool
 	p.setRange(prefix("10.1.0.0/30"))
 	for _, want := range []string{"10.1.0.2", "10.1.0.1"} {
-		if got, err := p.take(want, netip.Addr{}, addr("10.1.0.1")); got != addr(want) || err != nil {
+		if got, err := p.take(want, netip.Addr{}, avoided{reserved: []netip.Addr{addr("10.1.0.1")}}); got != addr(want) || err != nil {
 			t.Errorf("got %v, %v; want %s", got, err, want)
 		}
+	}
+}
+
+func TestWithheldAddressesAreNeverAssigned(t *testing.T) {
+	var p pools
+	ranges := []netip.Prefix{prefix("10.1.0.0/30")}
+	p.four.setRange(ranges[0])
+	first := []netip.Addr{addr("10.1.0.1")}
+	if got, err := p.take(PodConfig{ID: "a", Addresses: first, Withheld: first}, ranges); !errors.Is(err, apierr.ErrConflict) {
+		t.Errorf("a pod that asks for the address got %v, %v; want a conflict", got, err)
+	}
+	if got, err := p.take(PodConfig{ID: "a", Withheld: first}, ranges); err != nil || got[0] != addr("10.1.0.2") {
+		t.Errorf("the first pod got %v, %v; want 10.1.0.2", got, err)
+	}
+	if got, err := p.take(PodConfig{ID: "b", Withheld: first}, ranges); !errors.Is(err, apierr.ErrUnavailable) {
+		t.Errorf("the second pod got %v, %v; want no free address", got, err)
 	}
 }

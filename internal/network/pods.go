@@ -98,7 +98,7 @@ func (n *Network) begin(cfg PodConfig) (p Pod, set settings, there bool, err err
 	}
 	if !there {
 		p = Pod{ID: cfg.ID, NetNS: cfg.NetNS, Link: linkName(cfg.ID)}
-		if p.Addresses, err = n.addrs.take(cfg.ID, n.now.ranges, cfg.Addresses, cfg.Reserved); err != nil {
+		if p.Addresses, err = n.addrs.take(cfg, n.now.ranges); err != nil {
 			return p, set, there, err
 		}
 	}

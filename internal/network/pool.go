@@ -18,6 +18,9 @@ type pool struct {
 	byID   map[string]netip.Addr
 }
 
+// avoided has the addresses of PodConfig's fields Reserved and Withheld.
+type avoided struct{ reserved, withheld []netip.Addr }
+
 // setRange changes the range. Addresses that are already assigned stay with their pods.
 func (p *pool) setRange(cidr netip.Prefix) {
 	if p.cidr != cidr {
@@ -28,7 +31,7 @@ func (p *pool) setRange(cidr netip.Prefix) {
 
 // take assigns an address to a pod: want if it is valid, else the pod's current address, else the
 // next free address. Reserved addresses are the last choice, so that they never keep a pod from starting.
-func (p *pool) take(id string, want netip.Addr, reserved ...netip.Addr) (netip.Addr, error) {
+func (p *pool) take(id string, want netip.Addr, avoid avoided) (netip.Addr, error) {
 	if p.byAddr == nil {
 		p.byAddr = make(map[netip.Addr]string)
 		p.byID = make(map[string]netip.Addr)
@@ -36,6 +39,9 @@ func (p *pool) take(id string, want netip.Addr, reserved ...netip.Addr) (netip.A
 	if want.IsValid() {
 		if owner, ok := p.byAddr[want]; ok && owner != id {
 			return netip.Addr{}, apierr.New(apierr.ErrConflict, "address %v belongs to pod %s", want, owner)
+		}
+		if p.byID[id] != want && slices.Contains(avoid.withheld, want) {
+			return netip.Addr{}, apierr.New(apierr.ErrConflict, "address %v is withheld", want)
 		}
 		if p.cidr.IsValid() && !p.cidr.Contains(want) { // existing pods are registered before the range is known
 			return netip.Addr{}, apierr.New(apierr.ErrConflict, "address %v is not in this node's pod range %v", want, p.cidr)
@@ -46,9 +52,9 @@ func (p *pool) take(id string, want netip.Addr, reserved ...netip.Addr) (netip.A
 	if a, ok := p.byID[id]; ok {
 		return a, nil
 	}
-	a, err := p.next(reserved)
+	a, err := p.next(slices.Concat(avoid.reserved, avoid.withheld))
 	if err != nil {
-		a, err = p.next(nil)
+		a, err = p.next(avoid.withheld)
 	}
 	if err == nil {
 		p.last = a
@@ -65,17 +71,17 @@ func (p *pool) give(id string, a netip.Addr) {
 	p.byID[id] = a
 }
 
-func (p *pool) next(reserved []netip.Addr) (netip.Addr, error) {
+func (p *pool) next(except []netip.Addr) (netip.Addr, error) {
 	if !p.cidr.IsValid() {
 		return netip.Addr{}, apierr.Unavailable("this node has no pod range yet")
 	}
 	a := p.last
-	for range len(p.byAddr) + len(reserved) + 1 {
+	for range len(p.byAddr) + len(except) + 1 {
 		a = a.Next()
 		if !p.cidr.Contains(a.Next()) {
 			a = p.cidr.Addr().Next()
 		}
-		if _, taken := p.byAddr[a]; !taken && !slices.Contains(reserved, a) {
+		if _, taken := p.byAddr[a]; !taken && !slices.Contains(except, a) {
 			return a, nil
 		}
 	}
@@ -99,14 +105,14 @@ func (p *pools) of(a netip.Addr) *pool {
 }
 
 // take assigns a pod one address from each range. On error, the pod gets no address.
-func (p *pools) take(id string, ranges []netip.Prefix, want, reserved []netip.Addr) (out []netip.Addr, err error) {
+func (p *pools) take(cfg PodConfig, ranges []netip.Prefix) (out []netip.Addr, err error) {
 	if len(ranges) == 0 {
 		return nil, apierr.Unavailable("this node has no pod range yet")
 	}
 	for _, r := range ranges {
-		a, err := p.of(r.Addr()).take(id, sameFamily(want, r.Addr()), reserved...)
+		a, err := p.of(r.Addr()).take(cfg.ID, sameFamily(cfg.Addresses, r.Addr()), avoided{reserved: cfg.Reserved, withheld: cfg.Withheld})
 		if err != nil {
-			p.free(id)
+			p.free(cfg.ID)
 			return nil, err
 		}
 		out = append(out, a)

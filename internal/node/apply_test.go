@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"path/filepath"
 	"testing"
@@ -95,4 +96,25 @@ func TestDeletedPodMakesRoom(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// TestAddressIsWithheldUntilTheAPIKnowsItsEnd has a pod whose last status is not stored. Its Services still lead to its address.
+func TestAddressIsWithheldUntilTheAPIKnowsItsEnd(t *testing.T) {
+	n := New(Config{Name: "n1"}, Parts{Log: slog.New(slog.DiscardHandler)})
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "tenant", Name: "web", UID: "web"}}
+	pod.Status = corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.244.0.6"}
+	ended := pod.DeepCopy()
+	ended.Status.Phase = corev1.PodSucceeded
+	check := func(when, namespace, want string) {
+		t.Helper()
+		if got := fmt.Sprint(n.shared.Withheld(namespace)); got != want {
+			t.Errorf("%s: withheld from %s: %s, want %s", when, namespace, got, want)
+		}
+	}
+	n.Apply(nodelink.Update{Revision: 1, Put: []api.Object{pod}})
+	n.pods.setStatus("web", &ended.Status)
+	check("after the pod's end", "shop", "[10.244.0.6]")
+	check("after the pod's end", "tenant", "[]")
+	n.Apply(nodelink.Update{Revision: 2, Put: []api.Object{ended}})
+	check("after the status was stored", "shop", "[]")
 }

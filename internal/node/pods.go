@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"log/slog"
+	"net/netip"
 	"sync"
 
 	certificatesv1 "k8s.io/api/certificates/v1"
@@ -170,6 +171,24 @@ func (s *podSet) list() []*corev1.Pod {
 		out = append(out, s.localLocked(p))
 	}
 	return out
+}
+
+// withheldFrom returns the addresses that the API lists for the unfinished pods of other namespaces. Such a pod may have ended
+// while its status cannot be stored. Its Services and its proxy subresource then still lead to the address.
+func (s *podSet) withheldFrom(namespace string) (withheld []netip.Addr) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, p := range s.pods {
+		if p.Namespace == namespace || podstate.Done(p) {
+			continue
+		}
+		for _, text := range podstate.Addresses(p) {
+			if address, err := netip.ParseAddr(text); err == nil {
+				withheld = append(withheld, address)
+			}
+		}
+	}
+	return withheld
 }
 
 // get returns a pod as it was assigned, or nil.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"net/netip"
 	"os/exec"
 	"path/filepath"
 
@@ -173,6 +174,7 @@ func (n *Node) newShared() *podworker.Node {
 		JournalLogs:     n.cfg.JournalLogs,
 		EndedLogs:       n.endedLogs,
 		Instances:       n.instances,
+		Withheld:        func(namespace string) []netip.Addr { return n.pods.withheldFrom(namespace) },
 		RunDir:          n.cfg.RunDir,
 		Runtime:         workers.Runtime(n.parts.Runtime),
 		Network:         n.Net,

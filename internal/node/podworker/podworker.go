@@ -75,6 +75,8 @@ type Node struct {
 	EndedLogs *endedlogs.Store
 	// Instances has what the pods of Compose services inherit. It may be nil.
 	Instances *instances.Store
+	// Withheld returns the addresses that a pod of the namespace must not get. It may be nil.
+	Withheld func(namespace string) []netip.Addr
 	// RunDir, in memory, has the last status of pods for which Dir had no room. It may be empty.
 	RunDir  string
 	Runtime runtime.Runtime

@@ -31,6 +31,8 @@ type podSandbox struct {
 	nodeAddresses []netip.Addr
 	ranges        *ranges
 	instances     *instances.Store // may be nil
+	// withheld is Node.Withheld.
+	withheld func(namespace string) []netip.Addr
 	// noUserNamespaces is why pods cannot have user namespaces on this node, or nil.
 	noUserNamespaces error
 	files            podFiles
@@ -91,6 +93,9 @@ func (s podSandbox) attach(ctx context.Context, p *podRecord) error {
 	defer release()
 	cfg := network.PodConfig{ID: p.uid(), Addresses: p.state.former}
 	cfg.Reserved, _ = s.instances.Reserved()
+	if s.withheld != nil {
+		cfg.Withheld = s.withheld(p.pod.Namespace)
+	}
 	if own, _ := s.instances.Of(p.pod); len(cfg.Addresses) == 0 {
 		cfg.Addresses = own.Addresses
 	}

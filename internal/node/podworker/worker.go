@@ -141,6 +141,7 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		nodeAddresses:    n.Addresses,
 		ranges:           &n.ranges,
 		instances:        n.Instances,
+		withheld:         n.Withheld,
 		noUserNamespaces: n.NoUserNamespaces,
 		files:            w.files,
 		configs:          configs,
