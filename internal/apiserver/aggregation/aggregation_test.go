@@ -2,6 +2,7 @@ package aggregation
 
 import (
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -22,6 +23,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/api/kinds/apiregistration"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
+	"github.com/wherry-project/wherry/internal/base/safejson"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
@@ -145,5 +147,24 @@ func TestErrorsDoNotRepeatTheQuery(t *testing.T) {
 	_, _, err := apis.send(t.Context(), http.MethodGet, to, api.User{})
 	if err == nil || !strings.HasPrefix(err.Error(), "https://metrics.default.svc:443/pods: ") {
 		t.Errorf("got %v, want an error that names the address without the query", err)
+	}
+}
+
+// An item of three bytes becomes a large struct.
+func TestAnswerHasFewItems(t *testing.T) {
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, `{"resources": [`+strings.Repeat("{},", safejson.MaxItems)+`{}]}`)
+	}))
+	defer server.Close()
+	client := webhook.New(func(ctx context.Context, _, _ string, _ int32) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", server.Listener.Addr().String())
+	})
+	defer client.Close()
+	apis := New(Config{Store: store.NewLocal(api.NewCodec(kinds.Table(), 0)), Client: client})
+	s := apiregistration.Local("example.com", "v1", 1000, 1)
+	s.Spec.Service = &apiregv1.ServiceReference{Namespace: "default", Name: "extension"}
+	s.Spec.InsecureSkipTLSVerify = true
+	if _, err := apis.list(t.Context(), s); !errors.Is(err, safejson.ErrItems) {
+		t.Errorf("got %v, want %v", err, safejson.ErrItems)
 	}
 }

@@ -85,6 +85,9 @@ func (a *APIs) send(ctx context.Context, method string, to webhook.Server, u api
 	if body, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswer)); err != nil {
 		return 0, nil, fmt.Errorf("%s: %w", at, err)
 	}
+	if err := safejson.CheckItems(body); err != nil {
+		return 0, nil, fmt.Errorf("%s: %w", at, err)
+	}
 	return resp.StatusCode, body, nil
 }
 
