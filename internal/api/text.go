@@ -8,11 +8,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// repairText replaces invalid UTF-8 in the strings of a decoded message with U+FFFD, as a JSON decoder does. Kubernetes'
-// protobuf decoders accept any bytes, but gRPC refuses to send them, so one such string would break a message that all
+// repairText replaces invalid UTF-8 in the strings of a decoded message with U+FFFD. Unlike JSON decoders, Kubernetes'
+// protobuf decoders accept any bytes. gRPC refuses to send them, so one such string would break a message that all
 // namespaces share.
 func repairText(message any) {
-	// Programs put binary data into these values, which only ever travel as bytes.
+	// Programs put binary data into these values, which only ever travel as bytes. Hide them during the repair.
 	switch m := message.(type) {
 	case *corev1.Secret:
 		data := m.StringData

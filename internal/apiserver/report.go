@@ -186,7 +186,8 @@ func ownedByNode(t corev1.PodConditionType) bool {
 // other components write: scheduling, disruption and readiness gates.
 func (d *Direct) ReportPod(ctx context.Context, namespace, name, uid string, status *corev1.PodStatus) error {
 	err := d.writePodStatus(ctx, namespace, name, uid, status, "")
-	// The old status must not stay in place of a status that can never be stored: its address passes to another namespace's pod.
+	// The old status must not stay in place of a status that can never be stored: the node withholds its address from other
+	// namespaces, and Services would keep it.
 	writeBrief := func(reason string) error {
 		return d.writePodStatus(ctx, namespace, name, uid, status, reason)
 	}

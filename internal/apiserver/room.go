@@ -7,8 +7,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Protections depend on writes, so no client may fill an object up to the store's limit. These are the bytes that a write
-// must leave free.
+// Protections depend on writes of a status and on deletions, so other writes may not fill an object up to the store's limit.
+// These are the bytes that they must leave free.
 const (
 	// roomAfterNode lets an administrator taint a Node that the node has filled.
 	roomAfterNode = 64 << 10
@@ -28,8 +28,9 @@ func checkRoom(node string, r *api.Record) error {
 	return nil
 }
 
-// fittingRecord returns the record of asked.Object, which will replace was, or the error of checkRoom.
-func fittingRecord(asked *admission.Request, was *api.Record, w write) (*api.Record, error) {
+// fitRecord returns the record of asked.Object, which will replace was, or the error of checkRoom. To make the object fit, it may
+// give asked.Object the old managed fields.
+func fitRecord(asked *admission.Request, was *api.Record, w write) (*api.Record, error) {
 	next, err := asked.Kind.Record(asked.Object)
 	if err != nil || checkRoom(asked.Node, next) == nil {
 		return next, err
@@ -42,12 +43,14 @@ func fittingRecord(asked *admission.Request, was *api.Record, w write) (*api.Rec
 			return nil, err
 		}
 	}
-	isControllersStatus := asked.Subresource == "status" && asked.Node == ""
-	grows := store.EncodedLen(next) > store.EncodedLen(was)
-	if w.brief || isControllersStatus || !grows {
-		return next, nil
+	switch {
+	case w.brief, asked.Subresource == "status" && asked.Node == "":
+		return next, nil // the room is meant for these writes
+	case store.EncodedLen(next) <= store.EncodedLen(was):
+		return next, nil // such as the removal of a finalizer after a status has used the room
+	default:
+		return next, checkRoom(asked.Node, next)
 	}
-	return next, checkRoom(asked.Node, next)
 }
 
 // ownersLen returns the size of an object's managed fields.

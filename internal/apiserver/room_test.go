@@ -3,6 +3,7 @@ package apiserver_test
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"sort"
 	"strings"
 	"testing"
@@ -44,7 +45,6 @@ func TestUserLeavesRoomForTheEndOfAPod(t *testing.T) {
 		{"owner whose UID the index repeats", func(p *corev1.Pod) {
 			p.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: "o"}}
 			p.OwnerReferences[0].UID = types.UID(strings.Repeat("u", 40000))
-			p.ManagedFields = []metav1.ManagedFieldsEntry{{}}
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -61,11 +61,17 @@ func TestUserLeavesRoomForTheEndOfAPod(t *testing.T) {
 				wants(t, n1.ReportPod(ctx, "demo", "p", string(stored().UID), &status), nil, "")
 			}
 			report(corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.244.0.6"})
+			update := func(p *corev1.Pod) error { // this field manager leaves the managed fields as they are
+				_, err := c.api.Update(ctx, admin, c.at("pods", "demo", "p", ""), p, api.WriteOptions{FieldManager: claims.RestoreManager})
+				return err
+			}
+			edited := stored().DeepCopy()
+			tt.edit(edited)
+			wants(t, update(edited), nil, "")
 			fits := func(padding int) bool {
 				p := stored().DeepCopy()
-				tt.edit(p)
 				p.Annotations = map[string]string{"padding": strings.Repeat("x", padding)}
-				_, err := c.api.Update(ctx, admin, c.at("pods", "demo", "p", ""), p, api.WriteOptions{FieldManager: claims.RestoreManager})
+				err := update(p)
 				if !errors.Is(err, apierr.ErrTooLarge) {
 					wants(t, err, nil, "")
 				}
@@ -74,6 +80,9 @@ func TestUserLeavesRoomForTheEndOfAPod(t *testing.T) {
 			excessive := sort.Search(200000, func(padding int) bool { return !fits(padding) })
 			if excessive == 0 || !fits(excessive-1) {
 				t.Fatal("the pod has no room for padding")
+			}
+			if got, want := stored().ManagedFields, edited.ManagedFields; len(want) > 0 && !reflect.DeepEqual(got, want) {
+				t.Fatal("the pod has lost the managed fields of this case")
 			}
 			record, _ := c.snapshot().Get(key)
 			if room := (store.Limits{}).WithDefaults().CommandBytes - store.EncodedLen(record); room < 16<<10 {
@@ -118,8 +127,12 @@ func TestRangeWaitsForPodsOfADeletedNode(t *testing.T) {
 	if got := rangeOf("n2"); got == first {
 		t.Errorf("n2 got %s, in which a pod of n1 still has an address", got)
 	}
+	_, err := c.api.As(admin).Create(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "own"}, Spec: corev1.NodeSpec{PodCIDR: first}})
+	if !errors.Is(err, apierr.ErrInvalid) {
+		t.Errorf("a Node that asks for %s: got %v, want it refused", first, err)
+	}
 	if got := rangeOf("n1"); got != first {
-		t.Errorf("n1 registered again with %s, want its former range %s", got, first)
+		t.Errorf("n1 registered again with %s, want the lowest range %s, which its own pod does not block", got, first)
 	}
 	remove("nodes", "", "n1")
 	remove("pods", "demo", "p")

@@ -297,7 +297,7 @@ func (s *storeWriter) replace(
 	if w.applied || hasNewTimes {
 		patch.KeepTimes(old, obj)
 	}
-	next, err := fittingRecord(asked, r, w)
+	next, err := fitRecord(asked, r, w)
 	if err != nil {
 		return api.Value{}, false, err
 	}

@@ -104,7 +104,7 @@ type PodConfig struct {
 	Addresses []netip.Addr
 	// Reserved has the addresses that count as free only if no other address is.
 	Reserved []netip.Addr
-	// Withheld has addresses that the pod must not get, even if they are in Addresses.
+	// Withheld has addresses that the pod must not get, even if they are in Addresses. An attached pod keeps its addresses.
 	Withheld []netip.Addr
 }
 

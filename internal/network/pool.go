@@ -31,6 +31,7 @@ func (p *pool) setRange(cidr netip.Prefix) {
 
 // take assigns an address to a pod: want if it is valid, else the pod's current address, else the
 // next free address. Reserved addresses are the last choice, so that they never keep a pod from starting.
+// Withheld addresses are never assigned, but a pod that already has such an address keeps it.
 func (p *pool) take(id string, want netip.Addr, avoid avoided) (netip.Addr, error) {
 	if p.byAddr == nil {
 		p.byAddr = make(map[netip.Addr]string)

@@ -56,7 +56,8 @@ func (a *APIs) deletePage(ctx context.Context, u api.User, gv schema.GroupVersio
 		return apierr.IgnoreNotFound(err)
 	}
 	var list metav1.PartialObjectMetadataList
-	if err := do(http.MethodGet, "", url.Values{"limit": {"500"}}, &list); err != nil {
+	// The page is small, because an answer may have only safejson.MaxItems items in all its lists.
+	if err := do(http.MethodGet, "", url.Values{"limit": {"50"}}, &list); err != nil {
 		return 0, apierr.Unavailable("%w", err) // the server's contents are unknown
 	}
 	for _, obj := range list.Items {

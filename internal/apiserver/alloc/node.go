@@ -27,6 +27,7 @@ func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, fie
 	r := reserve(s, n)
 	path := field.NewPath("spec", "podCIDR")
 	own := make(Ranges, len(a.cfg.Pods))
+	inUse := rangesInUse(s, n.Name)
 	for _, text := range n.Spec.PodCIDRs {
 		p, err := netip.ParsePrefix(text)
 		i := max(0, slices.Index(a.cfg.Pods.Families(), api.FamilyOf(p.Addr())))
@@ -40,10 +41,11 @@ func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, fie
 			return nil, field.ErrorList{field.Invalid(path, text, "may specify no more than one CIDR for each IP family")}
 		case !r.acquire(rangeKey(p.String())):
 			return nil, field.ErrorList{field.Invalid(path, text, "is already assigned to another node")}
+		case inUse[p]:
+			return nil, field.ErrorList{field.Invalid(path, text, "is still used by pods of a deleted node; wait until they are gone")}
 		}
 		own[i] = p
 	}
-	lingering := rangesOfOrphans(s, n.Name)
 	for i, pods := range a.cfg.Pods {
 		bits := nodeBits(pods.Addr())
 		all := count(pods, bits)
@@ -53,7 +55,7 @@ func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, fie
 				return nil, field.ErrorList{field.InternalError(path, fmt.Errorf("no range of /%d is left in %s", bits, pods))}
 			}
 			p := netip.PrefixFrom(nth(pods, bits, (start+j)%all), bits)
-			if lingering[p] {
+			if inUse[p] {
 				continue
 			}
 			if r.acquire(rangeKey(p.String())) {
@@ -66,17 +68,14 @@ func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, fie
 	return r.changes, nil
 }
 
-// rangesOfOrphans returns the ranges in which pods of deleted nodes, other than except, still list an address. Until those
-// pods end, Services and network policies would mistake a new node's pods for them.
-func rangesOfOrphans(s *store.Snapshot, except string) map[netip.Prefix]bool {
+// rangesInUse returns the ranges in which unfinished pods list an address, without the pods of the node except. Pods outlast
+// their Node for a while, and Services and network policies would mistake a new node's pods for them.
+func rangesInUse(s *store.Snapshot, except string) map[netip.Prefix]bool {
 	out := map[netip.Prefix]bool{}
 	for pod := range s.Scan("pods", "", api.Key{}) {
 		fields := pod.Index.Fields
-		node := fields.Get("spec.nodeName")
-		if _, exists := s.Get(api.Key{Resource: "nodes", Name: node}); exists || node == except {
-			continue
-		}
-		if podstate.TerminalPhase(corev1.PodPhase(fields.Get("status.phase"))) {
+		finished := podstate.TerminalPhase(corev1.PodPhase(fields.Get("status.phase")))
+		if finished || fields.Get("spec.nodeName") == except || fields.Get("spec.hostNetwork") == "true" {
 			continue
 		}
 		for text := range strings.SplitSeq(fields.Get("status.podIPs"), ",") {

@@ -83,6 +83,7 @@ func sendOutcomes(
 }
 
 // submit records the requests of an administrator, and retries on conflict. With validate_only it records nothing.
+// It checks all requests first, but if they take several writes, an error of the store can leave some of them recorded.
 func (a *Scheduler) submit(ctx context.Context, r *wherryv1.RunBackupsRequest) ([]request, error) {
 	left := slices.Compact(slices.Sorted(slices.Values(r.GetSeries())))
 	var recorded []request

@@ -141,7 +141,7 @@ func (v Volumes) ListDeletedVolumes(_ *internalv1.ListDeletedVolumesRequest, str
 	if err != nil {
 		return err
 	}
-	limitTemplates(list.Items)
+	dropExcessTemplates(list.Items)
 	for i := range list.Items {
 		volume, err := api.ToAny(&list.Items[i])
 		if err != nil {
@@ -158,9 +158,9 @@ func (v Volumes) ListDeletedVolumes(_ *internalv1.ListDeletedVolumesRequest, str
 // control plane refuses the whole list if it is too long.
 const templatesPerNamespace = 4 << 20
 
-// limitTemplates removes the templates beyond each namespace's share, beginning with the oldest volumes. Such a volume can still
+// dropExcessTemplates removes the templates beyond each namespace's share, beginning with the oldest volumes. Such a volume can still
 // be restored, but its claim then has no labels and annotations.
-func limitTemplates(deleted []corev1.PersistentVolume) {
+func dropExcessTemplates(deleted []corev1.PersistentVolume) {
 	sizes := map[string]int{}
 	for _, v := range slices.Backward(deleted) {
 		namespace := ""

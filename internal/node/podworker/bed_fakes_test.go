@@ -39,7 +39,7 @@ func (f *fakeNetwork) Attach(_ context.Context, cfg network.PodConfig) (network.
 	if len(cfg.Addresses) > 0 {
 		a = cfg.Addresses[0]
 	}
-	if a.String() == f.taken {
+	if a.String() == f.taken || slices.Contains(cfg.Withheld, a) {
 		return network.Pod{}, apierr.New(apierr.ErrConflict, "taken")
 	}
 	f.pods[cfg.ID] = true

@@ -3,6 +3,8 @@ package podworker
 import (
 	"context"
 	"fmt"
+	"net/netip"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -207,6 +209,28 @@ func TestAddressStays(t *testing.T) {
 			t.Errorf("its old address is in use, so it got %s", got)
 		}
 		b.is(p, "Running Ready | a Running last ContainerStatusUnknown/137 #2 ready")
+	})
+}
+
+func TestWithheldAddressIsNotTakenBack(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		var withheld atomic.Bool
+		b.node.Withheld = func(string) []netip.Addr {
+			if !withheld.Load() {
+				return nil
+			}
+			return []netip.Addr{netip.MustParseAddr("10.244.0.7")}
+		}
+		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+		b.run(p)
+		synctest.Wait()
+		b.net.next = "10.244.0.9"
+		withheld.Store(true)
+		time.Sleep(5 * time.Second)
+		b.reboot(p)
+		if got := b.status(p).PodIP; got != "10.244.0.9" {
+			t.Errorf("after a reboot the pod is at %s, want 10.244.0.9", got)
+		}
 	})
 }
 
