@@ -279,8 +279,8 @@ func TestVolumeIsMeasured(t *testing.T) {
 	}
 }
 
-// TestLargeClaimsHideNoDeletedVolume has a namespace whose deleted volumes would exceed the limit of the node's list.
-func TestLargeClaimsHideNoDeletedVolume(t *testing.T) {
+// TestLargeClaimsDisplaceNoDeletedVolume has a namespace whose deleted volumes would exceed the limit of the node's list.
+func TestLargeClaimsDisplaceNoDeletedVolume(t *testing.T) {
 	deleted := func(namespace, name string) corev1.PersistentVolume {
 		claim := &corev1.PersistentVolumeClaim{}
 		claim.Namespace = namespace
