@@ -134,9 +134,16 @@ func TestRangeWaitsForPodsOfADeletedNode(t *testing.T) {
 	if got := rangeOf("n1"); got != first {
 		t.Errorf("n1 registered again with %s, want the lowest range %s, which its own pod does not block", got, first)
 	}
+
 	remove("nodes", "", "n1")
+	elsewhere := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}, Spec: corev1.NodeSpec{PodCIDR: "10.244.9.0/24"}}
+	_, err = c.api.As(admin).Create(ctx, elsewhere)
+	wants(t, err, nil, "")
+	if got := rangeOf("n3"); got == first {
+		t.Errorf("n3 got %s after n1 had returned with another range", got)
+	}
 	remove("pods", "demo", "p")
-	if got := rangeOf("n3"); got != first {
-		t.Errorf("n3 got %s, want the free range %s", got, first)
+	if got := rangeOf("n4"); got != first {
+		t.Errorf("n4 got %s, want the free range %s", got, first)
 	}
 }

@@ -23,6 +23,7 @@ func TestFieldSetsWithNestedKeysAreNotRead(t *testing.T) {
 		{"map as value", `v: {` + entries + `}`, false},
 		{"list as value", `v:[{` + entries + `}]`, false},
 		{"map as key", `k:{\"a\":` + text + `,\"b\":{` + entries + `}}`, false},
+		{"invalid UTF-8", "f:\xff\xfe", false},
 		{"escapes", `\u0076\u003a\u007b` + entries + `\u007d`, false},
 	} {
 		obj := deployment()

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -145,6 +146,9 @@ func badJSON(v reflect.Value) string {
 	text, err := json.Marshal(v.Interface())
 	if textDeeperThan(text, limit) {
 		return depthProblem(limit)
+	}
+	if !utf8.Valid(text) { // the encoder passes the text on, and strict clients could not decode any list with it
+		return "must be valid UTF-8"
 	}
 	if err == nil {
 		_, err = value.TypeReflectEntryOf(v.Type()).ToUnstructured(v)
