@@ -164,7 +164,7 @@ func TestAnswerHasFewItems(t *testing.T) {
 	s := apiregistration.Local("example.com", "v1", 1000, 1)
 	s.Spec.Service = &apiregv1.ServiceReference{Namespace: "default", Name: "extension"}
 	s.Spec.InsecureSkipTLSVerify = true
-	if _, err := apis.list(t.Context(), s); !errors.Is(err, safejson.ErrItems) {
+	if _, _, err := apis.send(t.Context(), http.MethodGet, *serverOf(s), checker); !errors.Is(err, safejson.ErrItems) {
 		t.Errorf("got %v, want %v", err, safejson.ErrItems)
 	}
 }
