@@ -24,6 +24,7 @@ import (
 	kjson "sigs.k8s.io/json"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/safejson"
 	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/base/tlsclient"
 )
@@ -126,6 +127,10 @@ func (c *Client) Call(ctx context.Context, s Server, timeout time.Duration, requ
 			err = errors.New(err.Error())
 		}
 		return &url.Error{Op: "Post", URL: at.String(), Err: err}
+	}
+	// A request for a conversion can have many objects, which the answer repeats.
+	if limit := safejson.MaxItems + answerRatio*safejson.CountItems(sent); safejson.CountItems(answer) > limit {
+		return fmt.Errorf("the lists in the answer of %s have more than %d items in all", at, limit)
 	}
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(answer, response); err != nil {
 		return fmt.Errorf("decode the answer of %s: %w", at, err)

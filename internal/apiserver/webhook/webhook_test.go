@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/util/cert"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/safejson"
 	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
@@ -185,6 +186,23 @@ func TestLongAnswer(t *testing.T) {
 	err := c.Call(t.Context(), at(""), generous, message{}, &message{})
 	if err == nil || !strings.Contains(err.Error(), "the answer is longer than 8388608 bytes") {
 		t.Errorf("error %v", err)
+	}
+}
+
+// An item of three bytes can become a large struct.
+func TestItemsOfAnAnswerAreLimited(t *testing.T) {
+	var dialled atomic.Int32
+	many := make([]struct{}, safejson.MaxItems+1)
+	address, ca := serve(t, func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(many) })
+	c := client(t, address, &dialled)
+	at := hook(ca)
+	var answer []struct{}
+	err := c.Call(t.Context(), at(""), generous, message{}, &answer)
+	if err == nil || !strings.Contains(err.Error(), "more than 100000 items") || answer != nil {
+		t.Errorf("a short request gets %d items and the error %v, want only an error about the limit", len(answer), err)
+	}
+	if err := c.Call(t.Context(), at(""), generous, many[:1], &answer); err != nil {
+		t.Errorf("a request with items gets the error %v, want none", err)
 	}
 }
 

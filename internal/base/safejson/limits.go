@@ -15,8 +15,16 @@ const MaxItems = 100_000
 // ErrItems is the error for more than MaxItems items.
 var ErrItems = fmt.Errorf("the lists have more than %d items in all; divide them among several objects", MaxItems)
 
-// CheckItems applies MaxItems to a text, which need not be valid JSON. An empty list counts as one item.
+// CheckItems applies MaxItems to a text, which need not be valid JSON.
 func CheckItems(text []byte) error {
+	if CountItems(text) > MaxItems {
+		return ErrItems
+	}
+	return nil
+}
+
+// CountItems returns the number of items in all lists of a text, which need not be valid JSON. An empty list counts as one item.
+func CountItems(text []byte) int {
 	var open []byte // the brackets and braces around the current position
 	items := 0
 	for c := range punctuation(text) {
@@ -35,10 +43,7 @@ func CheckItems(text []byte) error {
 			}
 		}
 	}
-	if items > MaxItems {
-		return ErrItems
-	}
-	return nil
+	return items
 }
 
 // maxPathBytes limits the paths of all keys together. It is twice the limit for a custom resource, to leave room for managed fields.
