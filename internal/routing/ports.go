@@ -37,7 +37,8 @@ type Port struct {
 	RedirectIngresses bool `json:"redirectIngresses,omitempty"`
 	// ClientValidation applies to each ListenerHTTPS, and to the Ingresses on the port.
 	ClientValidation *ClientValidation `json:"clientValidation,omitempty"`
-	// BackendKeyPair is the key in Config.KeyPairs of the certificate that ingressd shows to the backends that it verifies.
+	// BackendKeyPair is the key in Config.KeyPairs of the certificate that ingressd shows to the backends that it verifies,
+	// if their BackendTLS.ClientKeyPairs has this key.
 	BackendKeyPair string `json:"backendKeyPair,omitempty"`
 }
 

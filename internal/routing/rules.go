@@ -50,6 +50,8 @@ type BackendTLS struct {
 	// CAs has the trusted certificates in PEM. With SystemCAs, those of the system are trusted instead.
 	CAs       string `json:"cas,omitempty"`
 	SystemCAs bool   `json:"systemCAs,omitempty"`
+	// ClientKeyPairs has the keys in Config.KeyPairs of the Gateways' client certificates that the endpoints may be shown.
+	ClientKeyPairs []string `json:"clientKeyPairs,omitempty"`
 }
 
 // Filters change a request and its response, as the filters of the Gateway API do. CORS answers a preflight request

@@ -43,7 +43,7 @@ func connectMethodFor(b *backend, from *portInfo, protocol routing.Protocol, ver
 	if isHTTP2(protocol) {
 		m.protocol = routing.GRPCS
 	}
-	if from != nil {
+	if from != nil && slices.Contains(b.policy.ClientKeyPairs, from.keyPair) {
 		m.keyPair = from.keyPair
 		m.version = from.version
 	}

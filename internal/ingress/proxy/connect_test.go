@@ -24,10 +24,12 @@ func (b *bed) mutualTLS() (*tls.Config, []verifiedCase) {
 	ca := issue(b.t, nil, "ca")
 	b.gateways.keyPairs.Store("net/client", issue(b.t, ca, "client"))
 	config := &tls.Config{Certificates: []tls.Certificate{*issue(b.t, ca, "server", "web.test")}, ClientAuth: tls.RequireAnyClientCert}
+	granted := []string{"net/client"}
 	return config, []verifiedCase{
-		{"good", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(ca)}, true},
-		{"name", &routing.BackendTLS{ServerName: "other.test", CAs: pemOf(ca)}, false},
-		{"ca", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(issue(b.t, nil, "ca"))}, false},
+		{"good", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(ca), ClientKeyPairs: granted}, true},
+		{"name", &routing.BackendTLS{ServerName: "other.test", CAs: pemOf(ca), ClientKeyPairs: granted}, false},
+		{"ca", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(issue(b.t, nil, "ca")), ClientKeyPairs: granted}, false},
+		{"tenant", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(ca)}, false},
 		{"missing", nil, false},
 	}
 }

@@ -508,7 +508,8 @@ func TestBackendTLS(t *testing.T) {
 		policy *routing.BackendTLS
 		want   string
 	}{
-		{"good", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(ca)}, "web.test"},
+		{"good", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(ca), ClientKeyPairs: []string{"net/client", "net/missing"}}, "web.test"},
+		{"tenant", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(ca), ClientKeyPairs: []string{"net/other"}}, "web.test"},
 		{"name", &routing.BackendTLS{ServerName: "other.test", CAs: pemOf(ca)}, "502"},
 		{"ca", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(issue(t, nil, "ca"))}, "502"},
 		{"empty", &routing.BackendTLS{ServerName: "web.test"}, "502"},
@@ -545,6 +546,7 @@ func TestBackendTLS(t *testing.T) {
 		equal(t, c.name, at(1, c.name), c.want)
 	}
 	equal(t, "client certificate", at(2, "good"), "web.test+first")
+	equal(t, "client certificate without a grant", at(2, "tenant"), "web.test")
 	equal(t, "no client certificate", at(1, "good"), "web.test")
 	equal(t, "missing client certificate", at(3, "good"), "500")
 	useKeyPair("second")

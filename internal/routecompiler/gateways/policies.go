@@ -39,7 +39,7 @@ func (p *BackendPolicy) Valid() bool { return !p.refusal.Exists() && !p.unresolv
 // Size returns an upper bound of the JSON of TLS.
 func (p *BackendPolicy) Size() int {
 	size := 1024
-	for _, text := range slices.Concat(p.bundles, p.tls.DNSNames, p.tls.URIs) {
+	for _, text := range slices.Concat(p.bundles, p.tls.DNSNames, p.tls.URIs, p.tls.ClientKeyPairs) {
 		size += len(text) + len(text)/8 + 1024
 	}
 	return size
@@ -166,12 +166,33 @@ func (s *policySet) link(gateways []*Resolved, list []*Route) {
 		for _, g := range gateways {
 			if slices.ContainsFunc(p.services, func(t policyTarget) bool { return used[use{t, g}] }) {
 				p.ancestors = append(p.ancestors, g)
+				s.grantClientCertificate(p, g)
 			}
 		}
 		if len(p.ancestors) > 0 {
 			s.problems.report(p.Object, cmp.Or(p.unresolved, p.refusal), true)
 			s.problems.report(p.Object, p.misplaced, false)
 		}
+	}
+}
+
+// grantClientCertificate lets a policy's Services get the client certificate of a Gateway, if the policy's namespace may use
+// that certificate. A Service's pods can relay the connection, so they can act as the Gateway towards every other backend.
+func (s *policySet) grantClientCertificate(p *BackendPolicy, g *Resolved) {
+	secret := g.BackendKeyPair
+	if secret.Name == "" {
+		return
+	}
+	if p.Object.Namespace != g.Namespace {
+		grant := grantKey{"BackendTLSPolicy", p.Object.Namespace, "Secret", secret.Namespace, secret.Name}
+		field := "spec.tls.backend of the Gateway " + g.Namespace + "/" + g.Name
+		if fault := s.references.permit(grant, field, "the policy's Services get no client certificate"); fault.Exists() {
+			s.problems.report(p.Object, fault, false)
+			return
+		}
+	}
+	if key := secret.Namespace + "/" + secret.Name; !slices.Contains(p.tls.ClientKeyPairs, key) {
+		p.tls.ClientKeyPairs = append(p.tls.ClientKeyPairs, key)
 	}
 }
 

@@ -1,6 +1,7 @@
 package ingresses
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -28,7 +29,7 @@ func TestTLSOfClientsAndBackends(t *testing.T) {
 			frontend: {default: {validation: {`+refs+"ca}]}}, perPort: [{port: 8443, tls: {}}]}}"),
 		appRoute+"rules: [{backendRefs: [{name: web, port: 80}, {name: api, port: 80}, {name: next, port: 80}]}]",
 		policy("all", "name: web", "ca"), policy("port", "name: web, sectionName: http", "ca"), policy("late", "name: web", "ca"),
-		policy("broken", "name: api", "gone"), policy("unused", "name: other", "gone"))
+		policy("broken", "name: api", "gone"), policy("unused", "name: other", "gone"), grantForPolicies("a", "tls"))
 	r := c.expectGateways(expectation{"edge:443:/x />a/web:HTTPS+a/api:HTTPS+a/next\nedge:8443:/x />a/web:HTTPS+a/api:HTTPS+a/next",
 		states{"BackendTLSPolicy a/all": "edge()", "BackendTLSPolicy a/port": "edge()", "BackendTLSPolicy a/unused": "",
 			"BackendTLSPolicy a/late":   "edge(!Accepted=Conflicted)",
@@ -36,7 +37,8 @@ func TestTLSOfClientsAndBackends(t *testing.T) {
 		[]string{"HTTPRoute a/app: UnprotectedListener",
 			"BackendTLSPolicy a/broken: InvalidCACertificateRef!", "BackendTLSPolicy a/late: Conflicted"}})
 	cfg := r.Config
-	if diff := cmp.Diff(&routing.BackendTLS{ServerName: "port", CAs: string(ca["tls.crt"])}, cfg.Backends["a/web:80"].TLS); diff != "" {
+	want := &routing.BackendTLS{ServerName: "port", CAs: string(ca["tls.crt"]), ClientKeyPairs: []string{"net/tls"}}
+	if diff := cmp.Diff(want, cfg.Backends["a/web:80"].TLS); diff != "" {
 		t.Error(diff)
 	}
 	port, open := cfg.Ports[routing.FirstPodPort], cfg.Ports[routing.FirstPodPort+1]
@@ -46,6 +48,47 @@ func TestTLSOfClientsAndBackends(t *testing.T) {
 	}
 	c.drop("HTTPRoute a/app")
 	c.expectGateways(expectation{conditions: states{"BackendTLSPolicy a/all": ""}})
+}
+
+// grantForPolicies returns a ReferenceGrant that lets the BackendTLSPolicies of a namespace use a Secret of the namespace net.
+func grantForPolicies(namespace, secret string) string {
+	return "ReferenceGrant net/client: from: [{group: gateway.networking.k8s.io, kind: BackendTLSPolicy, namespace: " + namespace +
+		`}], to: [{group: "", kind: Secret, name: ` + secret + "}]"
+}
+
+// A tenant's pod could relay a connection with the Gateway's client certificate to a backend that trusts this certificate.
+func TestClientCertificateNeedsAGrant(t *testing.T) {
+	for _, tt := range []struct {
+		name, namespace, grant string
+		want                   []string
+	}{
+		{"the Gateway's namespace", "net", "", []string{"net/tls"}},
+		{"another namespace", "a", "", nil},
+		{"with a grant", "a", grantForPolicies("a", "tls"), []string{"net/tls"}},
+		{"a grant for another namespace", "a", grantForPolicies("b", "tls"), nil},
+		{"a grant for another Secret", "a", grantForPolicies("a", "other"), nil},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			c := newGatewayCluster(t)
+			c.certificate("net/tls", "x")
+			c.service(tt.namespace+"/mutual", "ports: [{port: 443}]")
+			c.apply(edge("{name: l, port: 80, protocol: HTTP, "+fromAll+"}", "tls: {backend: {clientCertificateRef: {name: tls}}}"),
+				"HTTPRoute "+tt.namespace+"/app: "+onEdge+", rules: [{backendRefs: [{name: mutual, port: 443}]}]",
+				"BackendTLSPolicy "+tt.namespace+`/mutual: targetRefs: [{group: "", kind: Service, name: mutual}],
+					validation: {hostname: mutual, wellKnownCACertificates: System}`)
+			if tt.grant != "" {
+				c.apply(tt.grant)
+			}
+			r := c.settle()
+			if diff := cmp.Diff(tt.want, r.Config.Backends[tt.namespace+"/mutual:443"].TLS.ClientKeyPairs); diff != "" {
+				t.Errorf("the backend's client certificates (-want +got):\n%s", diff)
+			}
+			namesRemedy := func(p Problem) bool { return strings.Contains(p.Message, "from the kind BackendTLSPolicy in a") }
+			if got := slices.ContainsFunc(r.Problems, namesRemedy); got != (tt.want == nil) {
+				t.Errorf("the problems are %+v, want one that asks for a grant only if the certificate is withheld", r.Problems)
+			}
+		})
+	}
 }
 
 // TestBackendTLSPolicyByListener checks that a policy's status and problems name a Gateway only if ingressd applies the policy.
