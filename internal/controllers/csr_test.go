@@ -105,6 +105,11 @@ func TestSignsWhatIsApproved(t *testing.T) {
 			decide(c, tt.name, certificatesv1.CertificateApproved)
 		}
 	}
+	reserved, _ := asked(t, "reserved", ours, pkix.Name{CommonName: pki.FrontProxyUser}, 0, client)
+	if _, err := c.admin.Create(t.Context(), reserved); err != nil {
+		t.Fatal(err)
+	}
+	decide(c, reserved.Name, certificatesv1.CertificateApproved)
 	verifier := pki.NewVerifier(c.ca.Certificate(), func(pki.Peer) error { return nil }, time.Now)
 	for name, lasts := range map[string]time.Duration{"hour": time.Hour + 5*time.Minute, "long": pki.UserLife, "plain": pki.UserLife} {
 		leaf := issued(c, name)
@@ -127,8 +132,9 @@ func TestSignsWhatIsApproved(t *testing.T) {
 		t.Errorf("the key usage is %b, want %b", usage, want)
 	}
 	for name, why := range map[string]string{
-		"serves": "invalid usage for client certificate: server auth",
-		"signs":  "missing required usage for client certificate: client auth",
+		"serves":   "invalid usage for client certificate: server auth",
+		"signs":    "missing required usage for client certificate: client auth",
+		"reserved": "the user system:wherry:front-proxy is reserved for members of the cluster",
 	} {
 		testkit.Eventually(t, patience, func() error {
 			r := must(get[*certificatesv1.CertificateSigningRequest](c, csrs, "", name))
@@ -141,7 +147,7 @@ func TestSignsWhatIsApproved(t *testing.T) {
 			return fmt.Errorf("%s has %+v", name, r.Status)
 		})
 	}
-	for _, name := range []string{"pending", "denied", "kubelet", "serving", "others", "serves", "signs"} {
+	for _, name := range []string{"pending", "denied", "kubelet", "serving", "others", "serves", "signs", "reserved"} {
 		if r := must(get[*certificatesv1.CertificateSigningRequest](c, csrs, "", name)); len(r.Status.Certificate) > 0 {
 			t.Errorf("%s was signed", name)
 		}

@@ -3,6 +3,7 @@ package pki
 import (
 	"crypto/rand"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"errors"
 	"fmt"
 	"slices"
@@ -17,23 +18,30 @@ const (
 	shortLife = 8 * time.Hour
 )
 
+// CheckSubject returns an error if a user may not request a certificate for a subject: for a group in [ReservedGroups], or for
+// the user of a member.
+func CheckSubject(subject pkix.Name) error {
+	for _, group := range subject.Organization {
+		if slices.Contains(ReservedGroups(), group) {
+			return errors.New("membership in the group " + group + " cannot be requested")
+		}
+	}
+	// Extension API servers let the front proxy assert any identity.
+	if strings.HasPrefix(subject.CommonName, memberPrefix) || subject.CommonName == FrontProxyUser {
+		return errors.New("the user " + subject.CommonName + " is reserved for members of the cluster")
+	}
+	return nil
+}
+
 // SignClient returns a client certificate (DER) for a user's certificate request, with
 // the request's key, subject and alternative names and the given key usages. It is
-// valid from now for life, but no longer than the CA. Groups in [ReservedGroups] are
-// rejected, and so are
-// the users of members.
+// valid from now for life, but no longer than the CA. The subject must pass [CheckSubject].
 func (a *Authority) SignClient(r *x509.CertificateRequest, usage x509.KeyUsage, life time.Duration, now time.Time) ([]byte, error) {
 	if err := r.CheckSignature(); err != nil {
 		return nil, fmt.Errorf("sign certificate of %s: %w", r.Subject.CommonName, err)
 	}
-	for _, group := range r.Subject.Organization {
-		if slices.Contains(ReservedGroups(), group) {
-			return nil, errors.New("sign certificate: membership in the group " + group + " cannot be requested")
-		}
-	}
-	// Extension API servers let the front proxy assert any identity.
-	if strings.HasPrefix(r.Subject.CommonName, memberPrefix) || r.Subject.CommonName == FrontProxyUser {
-		return nil, errors.New("sign certificate: the user " + r.Subject.CommonName + " is reserved for members of the cluster")
+	if err := CheckSubject(r.Subject); err != nil {
+		return nil, fmt.Errorf("sign certificate: %w", err)
 	}
 	serial, err := newSerial()
 	if err != nil {

@@ -10,7 +10,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	certificatesv1 "k8s.io/api/certificates/v1"
@@ -127,10 +126,8 @@ func check(r *certificatesv1.CertificateSigningRequest) (*x509.CertificateReques
 	if err != nil {
 		return nil, 0, err
 	}
-	for _, group := range request.Subject.Organization { // admission checks this too, but such a certificate cannot be revoked
-		if slices.Contains(pki.ReservedGroups(), group) {
-			return nil, 0, fmt.Errorf("use of %s signer with %s group is not allowed", Signer, group)
-		}
+	if err := pki.CheckSubject(request.Subject); err != nil {
+		return nil, 0, err
 	}
 	usage := x509.KeyUsage(0)
 	client := false
