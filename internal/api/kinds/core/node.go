@@ -37,6 +37,11 @@ func Node() *api.Kind {
 		Default: api.On(defaultNode),
 		OnUpdate: api.OnPair(func(n, old *corev1.Node) {
 			n.Status = *old.Status.DeepCopy()
+			// The server assigns the ranges, so no manager owns them, and an apply without a spec prunes them.
+			if n.Spec.PodCIDR == "" && len(n.Spec.PodCIDRs) == 0 {
+				n.Spec.PodCIDR = old.Spec.PodCIDR
+				n.Spec.PodCIDRs = slices.Clone(old.Spec.PodCIDRs)
+			}
 		}),
 		OnStatus:       api.OnPair(func(n, old *corev1.Node) { n.Spec = *old.Spec.DeepCopy() }),
 		Validate:       api.Check(validateNode),

@@ -46,6 +46,7 @@ func TestNode(t *testing.T) {
 		{"cordon", had, `{metadata: {name: n}, spec: {podCIDR: 10.244.0.0/24, providerID: a, unschedulable: true}}`, nil},
 		{"range", had, `{metadata: {name: n}, spec: {podCIDR: 10.244.1.0/24, providerID: a}}`,
 			[]string{`spec.podCIDRs: Forbidden: node updates may not change podCIDR except from "" to valid`}},
+		{"range omitted", had, `{metadata: {name: n}, spec: {providerID: a}}`, nil},
 		{"first range", `metadata: {name: n}`, had, nil},
 		{"provider", had, `{metadata: {name: n}, spec: {podCIDR: 10.244.0.0/24, providerID: b}}`,
 			[]string{`spec.providerID: Forbidden: node updates may not change providerID except from "" to valid`}},
