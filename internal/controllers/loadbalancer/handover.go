@@ -12,6 +12,8 @@ import (
 // Nodes follow the statuses, and prefer the older Service. A tenant can keep its status from being written by changing its Service all
 // the time. So an address or a port passes to another namespace only after it has left the former status. That write causes the next plan.
 
+const stillHeld = " is still in the status of another namespace's Service; if that lasts, controld's log says why"
+
 // holders has the namespaces whose statuses list an address or a port.
 type holders[K comparable] map[K][]string
 
@@ -49,8 +51,11 @@ func recordedAddresses(s *corev1.Service) (addresses []string) {
 func awaitAddresses(services []*corev1.Service, results map[api.Key]result) {
 	h := holdersOf(services, recordedAddresses)
 	for _, s := range services {
-		if r, ok := results[keyOf(s)]; ok {
-			r.addresses = slices.DeleteFunc(r.addresses, func(a string) bool { return h.mustWait(s, a) })
+		r := results[keyOf(s)]
+		mustWait := func(address string) bool { return h.mustWait(s, address) }
+		if slices.ContainsFunc(r.addresses, mustWait) {
+			r.addresses = slices.DeleteFunc(r.addresses, mustWait)
+			r.problems = append(r.problems, "the address"+stillHeld)
 			results[keyOf(s)] = r
 		}
 	}
@@ -63,7 +68,7 @@ func awaitPorts(services []*corev1.Service, results map[api.Key]result) {
 		r := results[keyOf(s)]
 		mustWait := func(p familyPort) bool { return h.mustWait(s, p) }
 		if slices.ContainsFunc(r.held, mustWait) {
-			results[keyOf(s)] = result{held: slices.DeleteFunc(r.held, mustWait)}
+			results[keyOf(s)] = result{held: slices.DeleteFunc(r.held, mustWait), problems: []string{"a port" + stillHeld}}
 		}
 	}
 }

@@ -2,6 +2,7 @@ package loadbalancer
 
 import (
 	"context"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -24,6 +25,11 @@ func (w *busyTenant) UpdateStatus(ctx context.Context, obj api.Object) (api.Obje
 	}
 	return w.lastStatus.UpdateStatus(ctx, obj)
 }
+
+// eventTexts records the messages of Events.
+type eventTexts []string
+
+func (e *eventTexts) Event(_ api.Object, _, _, message string) { *e = append(*e, message) }
 
 func TestNothingPassesOnBeforeItsStatusIsWritten(t *testing.T) {
 	for name, tt := range map[string]struct {
@@ -54,11 +60,15 @@ func TestNothingPassesOnBeforeItsStatusIsWritten(t *testing.T) {
 		config := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: settings.Key.Namespace, Name: settings.Key.Name}}
 		config.Data = map[string]string{"load-balancer-addresses": tt.pool}
 		written := &busyTenant{}
+		var events eventTexts
 
-		_, err := New(written, new(counted)).Reconcile(t.Context(), snapshotOf(t, tenant, other, node, config), reconcile.Key{})
+		_, err := New(written, &events).Reconcile(t.Context(), snapshotOf(t, tenant, other, node, config), reconcile.Key{})
 
 		if got := written.status.LoadBalancer.Ingress; len(got) != tt.want {
 			t.Errorf("%s: the other namespace gets %v (%v), want %d addresses", name, got, err, tt.want)
+		}
+		if waits := tt.want == 0; waits != strings.Contains(strings.Join(events, "\n"), stillHeld) {
+			t.Errorf("%s: the Events are %q, want a reason only while the Service waits", name, events)
 		}
 	}
 }
