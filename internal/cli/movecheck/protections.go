@@ -170,6 +170,9 @@ func (s *survey) extensionGuards(r *route) (list []guard) {
 			list = append(list, guard{kind: unknown, source: "its policies"})
 		}
 	}
+	if r.gateway != nil && has(r.gateway.spec(), "listeners.tls.frontendValidation") { // the API prunes this former field
+		list = append(list, guard{kind: certificate, source: "tls.frontendValidation of " + r.gateway.String()})
+	}
 	for _, g := range istioGateways(s.cluster, r) {
 		if slices.Contains(texts(g.spec(), "servers.tls.mode"), "MUTUAL") {
 			list = append(list, guard{kind: certificate, source: g.String()})

@@ -92,6 +92,8 @@ func TestPolicies(t *testing.T) {
 			manifest("networking.istio.io/v1/Gateway", "g", "selector: {a: b}, servers: [{tls: {mode: MUTUAL}}]"), Open, "certificates"},
 		{"Cilium refuses the world", nginxWith("", "") + manifest("cilium.io/v2/CiliumNetworkPolicy", "p",
 			"endpointSelector: {}, ingressDeny: [{fromEntities: [world]}]"), Open, "default/app (a.test): has a private address"},
+		{"certificates in the former field", strings.Replace(httpRoute(""), "port: 80, protocol: HTTP}]",
+			"port: 443, protocol: HTTPS, tls: {frontendValidation: {caCertificateRefs: [{name: ca}]}}}]", 1), Open, "certificates"},
 		{"certificates replaced", certificates("default: {validation: {}}"), Open, ""},
 		{"optional certificates", certificates("default: {validation: {mode: AllowInsecureFallback}}"), Open, "certificates"},
 		{"port without certificates", certificates("default: {validation: {}}, perPort: [{port: 443, tls: {}}]"), Open, "certificates"},

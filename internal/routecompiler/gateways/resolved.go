@@ -108,7 +108,7 @@ func notUnderstood[R ~string](reason R, err error) routes.Fault {
 		return routes.Fault{}
 	}
 	return routes.Faultf(reason, "spec: %.200q is not understood and might protect the applications, so nothing is served; "+
-		"remove the field, or upgrade Wherry", err.Error())
+		"replace the field, remove it if it protects nothing, or upgrade Wherry", err.Error())
 }
 
 // annotation returns the first of some annotations in spec.infrastructure or, failing that, on the Gateway.
