@@ -132,11 +132,7 @@ func (p *accessPlan) allAccess(pending []need) ([]access, error) {
 	if err != nil {
 		return nil, err
 	}
-	all := slices.Concat(p.settings(), p.imports())
-	if last, now := p.record.Last.Directory, p.options.Origin.Directory; last != "" && last != now {
-		text := fmt.Sprintf("the data of the project %s that was last started from %q, for the files in %q", p.Name, last, now)
-		all = append(all, access{service: everyService, text: text})
-	}
+	all := slices.Concat(p.settings(), p.imports(), p.inheritedData())
 	for _, f := range p.services.result.Foreign {
 		all = append(all, access{service: f.Service, text: f.Text})
 	}
@@ -151,6 +147,23 @@ func (p *accessPlan) allAccess(pending []need) ([]access, error) {
 		all = append(all, p.buildAccess(n)...)
 	}
 	return all, nil
+}
+
+// inheritedData describes what the namespace has from another source than these files. Any file can take the name of a project.
+func (p *accessPlan) inheritedData() []access {
+	last, now := p.record.Last.Directory, p.options.Origin.Directory
+	var text string
+	switch {
+	case last == now:
+		return nil
+	case last != "":
+		text = fmt.Sprintf("the data of the project %s that was last started from %q, for the files in %q", p.Name, last, now)
+	case len(p.claims) > 0 || len(p.workloads) > 0: // as after applying the output of convert, which has no record
+		text = fmt.Sprintf("the data that the namespace %s already has, for the files in %q", p.Namespace, now)
+	default:
+		return nil
+	}
+	return []access{{service: everyService, text: text}}
 }
 
 func (p *accessPlan) accessOf(w *workload) []access {
@@ -249,8 +262,7 @@ func (p *accessPlan) writerAbove(path string) string {
 	}
 	var writers []string
 	for _, m := range all {
-		isParent := m.HostPath != path && beneath.Within(path, m.HostPath)
-		if isParent && !m.ReadOnly && m.HostPath != "/" {
+		if !m.ReadOnly && m.HostPath != "/" && p.isParent(m.HostPath, path) {
 			writers = append(writers, m.Service)
 		}
 	}
@@ -258,6 +270,19 @@ func (p *accessPlan) writerAbove(path string) string {
 		return ""
 	}
 	return slices.Min(writers)
+}
+
+// isParent reports whether a directory of the node is above a path, by their names or after following links. The project's
+// directory has two names if the user has entered it through a link.
+func (p *accessPlan) isParent(dir, path string) bool {
+	isAbove := func(dir, path string) bool { return dir != path && beneath.Within(path, dir) }
+	switch {
+	case dir == "": // a claim's mount
+		return false
+	case isAbove(dir, path):
+		return true
+	}
+	return p.site.local && isAbove(project.FollowLinks(dir), project.FollowLinks(path))
 }
 
 // redirectable returns the host paths that a link can redirect, in the pods that may outlast this command. The node resolves a path

@@ -11,11 +11,13 @@ import (
 	"testing"
 
 	"google.golang.org/grpc"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/api/projects"
 )
 
 // decline makes the user answer no.
@@ -107,6 +109,36 @@ func TestAnotherProjectsNameNeedsConsent(t *testing.T) {
 	w.up(database("data:/data"), UpOptions{})
 	w.dir = t.TempDir()
 	w.refused(w.tryUp(database("data:/data"), UpOptions{}), "the answer was not yes")
+}
+
+func TestProjectWithoutARecordNeedsConsent(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.decline()
+	w.up(database("data:/data"), UpOptions{})
+	w.must(w.Kube.CoreV1().ConfigMaps(w.Namespace).Delete(t.Context(), projects.RecordName, metav1.DeleteOptions{}))
+	w.dir = t.TempDir()
+	w.refused(w.tryUp(database("data:/data"), UpOptions{}), "the answer was not yes")
+	w.printed("the data that the namespace shop already has")
+}
+
+func TestWriterAboveAnotherNameOfAPathNeedsConsent(t *testing.T) {
+	t.Parallel()
+	for name, services := range map[string]string{
+		"the path's real name":   "{setup: {image: app, volumes: [./d:/d]}, app: {image: app, volumes: [TARGET/d/x:/x]}}",
+		"the writer's real name": "{setup: {image: app, volumes: [TARGET/d:/d]}, app: {image: app, volumes: [./d/x:/x]}}",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newFixture(t)
+			w.decline()
+			target := t.TempDir()
+			w.link("entrance", target)
+			w.dir = filepath.Join(w.dir, "entrance")
+			w.refused(w.tryUp("services: "+strings.ReplaceAll(services, "TARGET", target), UpOptions{}), "the answer was not yes")
+			w.printed("which service setup can replace")
+		})
+	}
 }
 
 func TestForeignDockerVolumeNeedsConsent(t *testing.T) {
