@@ -203,7 +203,7 @@ func TestCollectSparesPullsUnderWay(t *testing.T) {
 }
 
 // TestImported checks that an image from an archive counts as imported under the archive's names,
-// until a name moves to another image or is removed.
+// until a name is removed.
 func TestImported(t *testing.T) {
 	b := newBench(t)
 	imported := func(ref string, want bool) {
@@ -235,13 +235,32 @@ func TestImported(t *testing.T) {
 	b.reopen(t)
 	imported("example.test/a:1", true)
 	imported("example.test/a:2", false)
-	spec := two()
-	spec.Env = []string{"B=c"}
-	b.push(t, "app:1", spec)
-	must(b.Pull(t.Context(), b.host+"/app:1"))(t)
-	imported(b.host+"/app:1", false)
 	if err := b.Remove(t.Context(), "example.test/a:1"); err != nil {
 		t.Fatal(err)
 	}
 	imported("example.test/a:1", false)
+}
+
+func TestPullTakesNoImportedName(t *testing.T) {
+	b := newBench(t)
+	name := b.host + "/app:1"
+	own := must(b.Import(t.Context(), archiveOf(t, name, must(testimage.Build(two()))(t))))(t)[0]
+	spec := two()
+	spec.Env = []string{"FROM=registry"}
+	b.push(t, "app:1", spec)
+	pulled := must(b.Pull(t.Context(), name))(t)
+	if pulled.ID == own.ID {
+		t.Fatal("the pull returns the imported image, want the registry's")
+	}
+	if got, _ := b.Lookup(name); got.ID != own.ID {
+		t.Errorf("after a pull, the name leads to %q, want the imported image %s", got.ID, own.ID)
+	}
+	if got, _ := b.Lookup(pulled.PinnedName()); got.ID != pulled.ID {
+		t.Errorf("the digest leads to %q, want the pulled image %s", got.ID, pulled.ID)
+	}
+	must(0, b.Remove(t.Context(), name))(t)
+	must(b.Pull(t.Context(), name))(t)
+	if got, _ := b.Lookup(name); got.ID != pulled.ID {
+		t.Errorf("without the import, the name leads to %q, want the pulled image %s", got.ID, pulled.ID)
+	}
 }

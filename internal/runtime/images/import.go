@@ -55,8 +55,7 @@ func (all records) hasImport(imp Import) bool {
 	return imp.Pinned == "" || slices.Contains(r.Digests, imp.Pinned)
 }
 
-// importedAs returns the image that was imported under a name, or nil. A pull may have given the name to
-// another image.
+// importedAs returns the image that was imported under a name, or nil.
 func (all records) importedAs(name string) *record {
 	return all.findFunc(func(r *record) bool { return slices.Contains(r.Imported, name) })
 }

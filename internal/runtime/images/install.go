@@ -71,11 +71,12 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 	for _, index := range b.indexes {
 		r.Documents = append(r.Documents, digestOf(index))
 	}
-	unchanged := func(old *record) bool { return old.covers(r, n) }
+	granted := in.catalog.snapshot().grant(n)
+	unchanged := func(old *record) bool { return old.covers(r, granted) }
 	if img, ok := in.catalog.use(r.ID, unchanged); ok {
 		return img, nil // repeating a pull writes nothing
 	}
-	if err := in.catalog.change(func(images records) { r = images.enter(r, n) }); err != nil {
+	if err := in.catalog.change(func(images records) { r = images.enter(r, images.grant(n)) }); err != nil {
 		return Image{}, err
 	}
 	in.added.Send() // a pending signal covers any number of images
@@ -114,6 +115,16 @@ func (r *record) covers(next *record, n naming) bool {
 	return hasContent && hasNames && slices.Equal(admit(r, n.logins), r.Logins)
 }
 
+// grant returns n without the tags that belong to imported images, unless n imports them. Any tenant can make the node pull a name,
+// perhaps from a registry of its own, and the pods of all namespaces would then run that image.
+func (all records) grant(n naming) naming {
+	isTaken := func(tag string) bool { return all.importedAs(tag) != nil && !slices.Contains(n.imported, tag) }
+	if n.stamp == "" {
+		n.tags = slices.DeleteFunc(slices.Clone(n.tags), isTaken)
+	}
+	return n
+}
+
 // enter adds an image with the names n, which other images lose, and returns its record.
 func (all records) enter(fresh *record, n naming) *record {
 	old := all[fresh.ID]
@@ -128,7 +139,7 @@ func (all records) enter(fresh *record, n naming) *record {
 	r.Imported = union(r.Imported, n.imported)
 	r.Stamp = cmp.Or(n.stamp, r.Stamp)
 	r.Logins = admit(old, n.logins)
-	for id, other := range all { // a pull takes a tag from an imported image, but the image stays imported
+	for id, other := range all {
 		c := *other
 		c.Tags = without(other.Tags, n.tags)
 		c.Former = union(other.Former, without(other.Tags, c.Tags))

@@ -109,7 +109,8 @@ func (s imageStream) Recv() (*wherryv1.InspectImageResponse, error) {
 	if s.id == "" {
 		return nil, apierr.NotFound("images", "it")
 	}
-	return &wherryv1.InspectImageResponse{Image: &wherryv1.ImageDetails{Image: &wherryv1.NodeImage{Id: s.id}}}, nil
+	image := &wherryv1.NodeImage{Id: s.id, Imported: s.id == "imported"}
+	return &wherryv1.InspectImageResponse{Image: &wherryv1.ImageDetails{Image: image}}, nil
 }
 
 func (n nodeImages) InspectImage(

@@ -192,14 +192,19 @@ func (p *imagePlan) pull(ctx context.Context, name string) (translate.Image, err
 	progress := p.Progress("pulling " + name)
 	defer progress.Done()
 	mode := wherryv1.ImagePull_IMAGE_PULL_ALWAYS
-	if _, present := p.present[name]; !present && p.options.Pull != types.PullPolicyAlways {
+	before, present := p.present[name]
+	if !present && p.options.Pull != types.PullPolicyAlways {
 		mode = wherryv1.ImagePull_IMAGE_PULL_MISSING // also finds an imported image on other nodes
 	}
 	image, err := p.obtain(ctx, name, mode, progress.Set)
-	if err == nil {
-		report("Pulled")
+	if err != nil {
+		return image, err
 	}
-	return image, err
+	report("Pulled")
+	if before.Imported && before.ID != image.ID {
+		p.out.warn("the name %s stays with an imported image; to follow the registry, first run: wherry image remove %[1]s", name)
+	}
+	return image, nil
 }
 
 func (p *imagePlan) build(ctx context.Context, n need) (translate.Image, error) {
@@ -239,12 +244,13 @@ func (p *imagePlan) inspect(
 func imageOf(d *wherryv1.ImageDetails) translate.Image {
 	check := d.GetHealthcheck()
 	image := translate.Image{
-		ID:      d.GetImage().GetId(),
-		User:    d.GetUser(),
-		Cmd:     d.GetCmd(),
-		Shell:   d.GetShell(),
-		Volumes: d.GetVolumes(),
-		Ports:   d.GetExposedPorts(),
+		ID:       d.GetImage().GetId(),
+		Imported: d.GetImage().GetImported(),
+		User:     d.GetUser(),
+		Cmd:      d.GetCmd(),
+		Shell:    d.GetShell(),
+		Volumes:  d.GetVolumes(),
+		Ports:    d.GetExposedPorts(),
 		Health: translate.Health{
 			Test:        check.GetTest(),
 			Interval:    check.GetInterval().AsDuration(),

@@ -87,6 +87,18 @@ func (noImages) InspectImage(
 	return imageStream{}, nil
 }
 
+func TestPullOfAnImportedNameWarns(t *testing.T) {
+	t.Parallel()
+	for id, want := range map[string]bool{"imported": true, "1": false} {
+		w := newFixture(t)
+		w.ids["app"] = id
+		w.must(w.project().Pull(t.Context(), w.load("services: {web: {image: app}}"), PullOptions{}))
+		if got := strings.Contains(w.output.String(), "wherry image remove app"); got != want {
+			t.Errorf("image %s: the output is %q, want a warning: %v", id, &w.output, want)
+		}
+	}
+}
+
 func TestMistypedTagNeedsNoLogin(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)

@@ -55,6 +55,7 @@ type Options struct {
 type Image struct {
 	// ID and Digest go into the pod template: see projects.Pin.
 	ID, Digest string
+	Imported   bool
 	User       string
 	Cmd        []string
 	// Shell runs a health check of the type CMD-SHELL. It defaults to /bin/sh -c.
