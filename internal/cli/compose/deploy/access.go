@@ -159,7 +159,7 @@ func (p *accessPlan) inheritedData() []access {
 	case last != "":
 		text = fmt.Sprintf("the data of the project %s that was last started from %q, for the files in %q", p.Name, last, now)
 	case len(p.claims) > 0 || len(p.workloads) > 0: // as after applying the output of convert, which has no record
-		text = fmt.Sprintf("the data that the namespace %s already has, for the files in %q", p.Namespace, now)
+		text = fmt.Sprintf("the data that the project %s already has, for the files in %q", p.Name, now)
 	default:
 		return nil
 	}

@@ -119,7 +119,7 @@ func TestProjectWithoutARecordNeedsConsent(t *testing.T) {
 	w.must(w.Kube.CoreV1().ConfigMaps(w.Namespace).Delete(t.Context(), projects.RecordName, metav1.DeleteOptions{}))
 	w.dir = t.TempDir()
 	w.refused(w.tryUp(database("data:/data"), UpOptions{}), "the answer was not yes")
-	w.printed("the data that the namespace shop already has")
+	w.printed("the data that the project shop already has")
 }
 
 func TestWriterAboveAnotherNameOfAPathNeedsConsent(t *testing.T) {

@@ -29,7 +29,7 @@ type fixture struct {
 	Config
 	dir    string
 	output strings.Builder
-	// ids has the IDs of the node's images. A pull gives an image the ID "pulled".
+	// ids has the IDs of the node's images. A pull gives an image the ID "pulled", but takes no name from the ID "imported".
 	ids map[string]string
 	// pointErr fails the making of a restore point, and points counts the points.
 	pointErr error
@@ -119,7 +119,10 @@ func (n nodeImages) InspectImage(
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
 	if r.GetPull() != wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED && n.w.admit("pull "+r.GetReference()) {
-		n.w.ids[r.GetReference()] = "pulled"
+		if n.w.ids[r.GetReference()] != "imported" {
+			n.w.ids[r.GetReference()] = "pulled"
+		}
+		return imageStream{id: "pulled"}, nil
 	}
 	return imageStream{id: n.w.ids[r.GetReference()]}, nil
 }

@@ -192,8 +192,7 @@ func (p *imagePlan) pull(ctx context.Context, name string) (translate.Image, err
 	progress := p.Progress("pulling " + name)
 	defer progress.Done()
 	mode := wherryv1.ImagePull_IMAGE_PULL_ALWAYS
-	before, present := p.present[name]
-	if !present && p.options.Pull != types.PullPolicyAlways {
+	if _, present := p.present[name]; !present && p.options.Pull != types.PullPolicyAlways {
 		mode = wherryv1.ImagePull_IMAGE_PULL_MISSING // also finds an imported image on other nodes
 	}
 	image, err := p.obtain(ctx, name, mode, progress.Set)
@@ -201,7 +200,11 @@ func (p *imagePlan) pull(ctx context.Context, name string) (translate.Image, err
 		return image, err
 	}
 	report("Pulled")
-	if before.Imported && before.ID != image.ID {
+	named, err := p.inspect(ctx, name, wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED, func(string) {})
+	if err != nil {
+		return image, err
+	}
+	if named.Imported && named.ID != image.ID {
 		p.out.warn("the name %s stays with an imported image; to follow the registry, first run: wherry image remove %[1]s", name)
 	}
 	return image, nil
