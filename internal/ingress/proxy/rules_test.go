@@ -503,12 +503,13 @@ func TestBackendTLS(t *testing.T) {
 		}
 		echo(name)(w, r)
 	}).Addr
+	granted := []string{"net/client", "net/missing"}
 	cases := []struct {
 		name   string
 		policy *routing.BackendTLS
 		want   string
 	}{
-		{"good", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(ca), ClientKeyPairs: []string{"net/client", "net/missing"}}, "web.test"},
+		{"good", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(ca), ClientKeyPairs: granted}, "web.test"},
 		{"tenant", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(ca), ClientKeyPairs: []string{"net/other"}}, "web.test"},
 		{"name", &routing.BackendTLS{ServerName: "other.test", CAs: pemOf(ca)}, "502"},
 		{"ca", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(issue(t, nil, "ca"))}, "502"},

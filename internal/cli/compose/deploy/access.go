@@ -151,7 +151,8 @@ func (p *accessPlan) allAccess(pending []need) ([]access, error) {
 
 // inheritedData describes what the namespace has from another source than these files. Any file can take the name of a project.
 func (p *accessPlan) inheritedData() []access {
-	last, now := p.record.Last.Directory, p.options.Origin.Directory
+	last := p.record.Last.Directory
+	now := p.options.Origin.Directory
 	var text string
 	switch {
 	case last == now:

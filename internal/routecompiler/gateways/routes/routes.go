@@ -126,7 +126,8 @@ func Parse(kind, id string, spec any) *Spec {
 		r := &p.Rules[i]
 		if err != nil {
 			r.Fault = Faultf(gatewayv1.RouteReasonUnsupportedValue, "spec: %.200q is not understood and might protect the "+
-				"application, so the route's requests answer 500; replace the field, remove it if it protects nothing, or upgrade Wherry", err.Error())
+				"application, so the route's requests answer 500; replace the field, "+
+				"remove it if it protects nothing, or upgrade Wherry", err.Error())
 		}
 		size := r.size()
 		for _, m := range r.Matches {
