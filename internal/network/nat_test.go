@@ -3,7 +3,10 @@ package network
 import (
 	"errors"
 	"net/netip"
+	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/network/link"
@@ -233,13 +236,13 @@ func text(err error) string {
 
 func TestPool(t *testing.T) {
 	var p pool
-	if _, err := p.take("early", netip.Addr{}, avoided{}); err == nil {
+	if _, err := p.take("early", netip.Addr{}, applicant{}); err == nil {
 		t.Error("an address without a range")
 	}
 	p.setRange(prefix("10.1.0.0/29"))
 	var got []netip.Addr
 	for _, id := range []string{"a", "b", "c"} {
-		a, err := p.take(id, netip.Addr{}, avoided{})
+		a, err := p.take(id, netip.Addr{}, applicant{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -249,26 +252,26 @@ func TestPool(t *testing.T) {
 		t.Errorf("first addresses %v", got)
 	}
 	p.free("a")
-	if a, err := p.take("d", netip.Addr{}, avoided{}); a != addr("10.1.0.4") || err != nil {
+	if a, err := p.take("d", netip.Addr{}, applicant{}); a != addr("10.1.0.4") || err != nil {
 		t.Errorf("a released address was reused immediately: %v, %v", a, err)
 	}
-	if a, err := p.take("b", netip.Addr{}, avoided{}); a != addr("10.1.0.2") || err != nil {
+	if a, err := p.take("b", netip.Addr{}, applicant{}); a != addr("10.1.0.2") || err != nil {
 		t.Errorf("b got another address: %v, %v", a, err)
 	}
-	if _, err := p.take("e", addr("10.1.0.3"), avoided{}); err == nil {
+	if _, err := p.take("e", addr("10.1.0.3"), applicant{}); err == nil {
 		t.Error("an address was assigned twice")
 	}
 	for _, id := range []string{"f", "g", "h"} {
-		if _, err := p.take(id, netip.Addr{}, avoided{}); err != nil {
+		if _, err := p.take(id, netip.Addr{}, applicant{}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if a, err := p.take("i", netip.Addr{}, avoided{}); err == nil {
+	if a, err := p.take("i", netip.Addr{}, applicant{}); err == nil {
 		t.Errorf("seventh of six addresses: %v", a)
 	}
 	p.free("b")
 	p.setRange(prefix("10.2.0.0/29"))
-	if a, err := p.take("i", netip.Addr{}, avoided{}); a != addr("10.2.0.1") || err != nil {
+	if a, err := p.take("i", netip.Addr{}, applicant{}); a != addr("10.2.0.1") || err != nil {
 		t.Errorf("after the range changed: %v, %v", a, err)
 	}
 }
@@ -277,9 +280,61 @@ func TestReservedAddressesAreTheLastChoice(t *testing.T) {
 	var p pool
 	p.setRange(prefix("10.1.0.0/30"))
 	for _, want := range []string{"10.1.0.2", "10.1.0.1"} {
-		if got, err := p.take(want, netip.Addr{}, avoided{reserved: []netip.Addr{addr("10.1.0.1")}}); got != addr(want) || err != nil {
+		if got, err := p.take(want, netip.Addr{}, applicant{reserved: []netip.Addr{addr("10.1.0.1")}}); got != addr(want) || err != nil {
 			t.Errorf("got %v, %v; want %s", got, err, want)
 		}
+	}
+}
+
+// Service rules can lag, so a tenant that gets the address of an ended pod would get that pod's requests.
+func TestReleasedAddressStaysWithItsNamespace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var p pool
+		p.setRange(prefix("10.1.0.0/24"))
+		// cycle starts and ends pods of a namespace, and returns their addresses.
+		cycle := func(namespace string, pods int) (used []netip.Addr) {
+			for range pods {
+				a, err := p.take("pod", netip.Addr{}, applicant{namespace: namespace})
+				if err != nil {
+					t.Fatal(err)
+				}
+				used = append(used, a)
+				p.free("pod")
+			}
+			return used
+		}
+		bank := cycle("bank", 1)
+		tenant := cycle("tenant", 1000)
+		if slices.Contains(tenant, bank[0]) {
+			t.Errorf("the tenant got %v, which another namespace has just released", bank[0])
+		}
+		if again := slices.Index(tenant[1:], tenant[0]); again < 200 {
+			t.Errorf("the tenant got its first address again after %d pods, want at least 200", again)
+		}
+		for _, a := range cycle("shop", 1000) {
+			if slices.Contains(tenant, a) {
+				t.Fatalf("another namespace got %v, which the tenant has just released", a)
+			}
+		}
+		time.Sleep(quarantine)
+		if a := cycle("shop", 100)[99]; !slices.Contains(tenant, a) {
+			t.Errorf("after the quarantine, another namespace got %v, want one of the tenant's former addresses", a)
+		}
+	})
+}
+
+func TestQuarantineKeepsNoPodFromStarting(t *testing.T) {
+	var p pool
+	p.setRange(prefix("10.1.0.0/30"))
+	for _, id := range []string{"a", "b"} {
+		if _, err := p.take(id, netip.Addr{}, applicant{namespace: "old"}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	p.free("b")
+	p.free("a")
+	if got, err := p.take("c", netip.Addr{}, applicant{namespace: "new"}); got != addr("10.1.0.2") || err != nil {
+		t.Errorf("got %v, %v; want the address that was released first, 10.1.0.2", got, err)
 	}
 }
 

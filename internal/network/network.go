@@ -110,7 +110,7 @@ func (n *Network) adopt(ctx context.Context) error {
 			continue // incomplete: Attach recreates it
 		}
 		for _, a := range p.Addresses {
-			if _, err := n.addrs.of(a).take(p.ID, a, avoided{}); err != nil {
+			if _, err := n.addrs.of(a).take(p.ID, a, applicant{}); err != nil {
 				return err
 			}
 		}

@@ -3,6 +3,7 @@ package network
 import (
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
@@ -16,60 +17,113 @@ type pool struct {
 	last   netip.Addr
 	byAddr map[netip.Addr]string
 	byID   map[string]netip.Addr
+	// namespaces has the namespace of each pod in byID, or "" for the pods of an earlier process.
+	namespaces map[string]string
+	// recent has the free addresses that pods have released within the quarantine, the oldest first. Service rules, routes and
+	// DNS caches may still lead there, so these addresses stay with their namespaces while other addresses are free.
+	recent []release
 }
 
-// avoided has the addresses of PodConfig's fields Reserved and Withheld.
-type avoided struct{ reserved, withheld []netip.Addr }
+// release is the end of a pod's use of an address.
+type release struct {
+	address   netip.Addr
+	namespace string
+	at        time.Time
+}
+
+// quarantine is how long a released address stays with its namespace.
+const quarantine = 10 * time.Minute
+
+// applicant has PodConfig's fields Namespace, Reserved and Withheld.
+type applicant struct {
+	namespace          string
+	reserved, withheld []netip.Addr
+}
 
 // setRange changes the range. Addresses that are already assigned stay with their pods.
 func (p *pool) setRange(cidr netip.Prefix) {
 	if p.cidr != cidr {
 		p.cidr = cidr
 		p.last = netip.Addr{}
+		p.recent = nil
 	}
 }
 
 // take assigns an address to a pod: want if it is valid, else the pod's current address, else the
 // next free address. Reserved addresses are the last choice, so that they never keep a pod from starting.
 // Withheld addresses are never assigned, but a pod that already has such an address keeps it.
-func (p *pool) take(id string, want netip.Addr, avoid avoided) (netip.Addr, error) {
+func (p *pool) take(id string, want netip.Addr, pod applicant) (netip.Addr, error) {
 	if p.byAddr == nil {
 		p.byAddr = make(map[netip.Addr]string)
 		p.byID = make(map[string]netip.Addr)
+		p.namespaces = make(map[string]string)
 	}
 	if want.IsValid() {
 		if owner, ok := p.byAddr[want]; ok && owner != id {
 			return netip.Addr{}, apierr.New(apierr.ErrConflict, "address %v belongs to pod %s", want, owner)
 		}
-		if p.byID[id] != want && slices.Contains(avoid.withheld, want) {
+		if p.byID[id] != want && slices.Contains(pod.withheld, want) {
 			return netip.Addr{}, apierr.New(apierr.ErrConflict, "address %v is withheld", want)
 		}
 		if p.cidr.IsValid() && !p.cidr.Contains(want) { // existing pods are registered before the range is known
 			return netip.Addr{}, apierr.New(apierr.ErrConflict, "address %v is not in this node's pod range %v", want, p.cidr)
 		}
-		p.give(id, want)
+		p.give(id, pod.namespace, want)
 		return want, nil
 	}
 	if a, ok := p.byID[id]; ok {
 		return a, nil
 	}
-	a, err := p.next(slices.Concat(avoid.reserved, avoid.withheld))
-	if err != nil {
-		a, err = p.next(avoid.withheld)
-	}
+	a, err := p.choose(pod)
 	if err == nil {
 		p.last = a
-		p.give(id, a)
+		p.give(id, pod.namespace, a)
 	}
 	return a, err
 }
 
-func (p *pool) give(id string, a netip.Addr) {
+// choose returns the best free address for a pod.
+func (p *pool) choose(pod applicant) (netip.Addr, error) {
+	p.recent = slices.DeleteFunc(p.recent, func(r release) bool { return time.Since(r.at) >= quarantine })
+	avoided := slices.Concat(pod.reserved, pod.withheld)
+	var own, all []netip.Addr
+	for _, r := range p.recent {
+		if slices.Contains(avoided, r.address) {
+			continue
+		}
+		all = append(all, r.address)
+		if r.namespace == pod.namespace {
+			own = append(own, r.address)
+		}
+	}
+	// A tenant must not pass all addresses through the quarantine, or other namespaces would have to take these.
+	if len(own) > 0 && p.isScarce(len(avoided)) {
+		return own[0], nil
+	}
+	if a, err := p.next(slices.Concat(avoided, all)); err == nil {
+		return a, nil
+	}
+	if len(all) > 0 {
+		return all[0], nil
+	}
+	return p.next(pod.withheld)
+}
+
+// isScarce reports whether at most an eighth of an IPv4 range is free, outside the quarantine, and not avoided.
+func (p *pool) isScarce(avoided int) bool {
+	usable := 1<<(32-p.cidr.Bits()) - 2
+	unused := usable - len(p.byAddr) - len(p.recent) - avoided
+	return unused <= usable/8
+}
+
+func (p *pool) give(id, namespace string, a netip.Addr) {
 	if was, ok := p.byID[id]; ok {
 		delete(p.byAddr, was)
 	}
 	p.byAddr[a] = id
 	p.byID[id] = a
+	p.namespaces[id] = namespace
+	p.recent = slices.DeleteFunc(p.recent, func(r release) bool { return r.address == a })
 }
 
 func (p *pool) next(except []netip.Addr) (netip.Addr, error) {
@@ -91,8 +145,13 @@ func (p *pool) next(except []netip.Addr) (netip.Addr, error) {
 
 // free releases the address of a pod.
 func (p *pool) free(id string) {
-	delete(p.byAddr, p.byID[id])
+	a := p.byID[id]
+	if a.Is4() && p.cidr.Contains(a) { // an IPv6 range is too large for next to wrap around
+		p.recent = append(p.recent, release{address: a, namespace: p.namespaces[id], at: time.Now()})
+	}
+	delete(p.byAddr, a)
 	delete(p.byID, id)
+	delete(p.namespaces, id)
 }
 
 // pools has a pool for each address family.
@@ -110,8 +169,9 @@ func (p *pools) take(cfg PodConfig, ranges []netip.Prefix) (out []netip.Addr, er
 	if len(ranges) == 0 {
 		return nil, apierr.Unavailable("this node has no pod range yet")
 	}
+	pod := applicant{namespace: cfg.Namespace, reserved: cfg.Reserved, withheld: cfg.Withheld}
 	for _, r := range ranges {
-		a, err := p.of(r.Addr()).take(cfg.ID, sameFamily(cfg.Addresses, r.Addr()), avoided{reserved: cfg.Reserved, withheld: cfg.Withheld})
+		a, err := p.of(r.Addr()).take(cfg.ID, sameFamily(cfg.Addresses, r.Addr()), pod)
 		if err != nil {
 			p.free(cfg.ID)
 			return nil, err

@@ -91,7 +91,7 @@ func (s podSandbox) attach(ctx context.Context, p *podRecord) error {
 		return p.setUp(noSandbox, err)
 	}
 	defer release()
-	cfg := network.PodConfig{ID: p.uid(), Addresses: p.state.former}
+	cfg := network.PodConfig{ID: p.uid(), Namespace: p.pod.Namespace, Addresses: p.state.former}
 	cfg.Reserved, _ = s.instances.Reserved()
 	if s.withheld != nil {
 		cfg.Withheld = s.withheld(p.pod.Namespace)
