@@ -129,6 +129,15 @@ func TestSlowServer(t *testing.T) {
 	})
 }
 
+func TestClientNamesNoGroupWithUnderscores(t *testing.T) {
+	h := http.Header{}
+	h.Set("X_Remote_Group", "system:masters")
+	Identify(h, api.User{Name: "ann"})
+	if len(h) != 1 {
+		t.Errorf("the headers are %v, want only the user", h)
+	}
+}
+
 func TestPaddedNamesStayDistinct(t *testing.T) {
 	h, sent := http.Header{}, &strings.Builder{}
 	Identify(h, api.User{Name: "admin\t", Groups: []string{"dev team", " system:masters"}})

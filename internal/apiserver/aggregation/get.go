@@ -95,7 +95,8 @@ func (a *APIs) send(ctx context.Context, method string, to webhook.Server, u api
 // sent. The aggregated server trusts them because of the front-proxy certificate.
 func Identify(h http.Header, u api.User) {
 	for name := range h {
-		if strings.HasPrefix(name, "X-Remote-") {
+		// CGI and WSGI servers do not distinguish _ from -.
+		if strings.HasPrefix(strings.ReplaceAll(strings.ToLower(name), "_", "-"), "x-remote-") {
 			delete(h, name)
 		}
 	}
