@@ -5,12 +5,12 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/network/nft"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // here returns the kernel state of a node with one link, a default route and a gateway.
@@ -288,7 +288,7 @@ func TestReservedAddressesAreTheLastChoice(t *testing.T) {
 
 // Service rules can lag, so a tenant that gets the address of an ended pod would get that pod's requests.
 func TestReleasedAddressStaysWithItsNamespace(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var p pool
 		p.setRange(prefix("10.1.0.0/24"))
 		// cycle starts and ends pods of a namespace, and returns their addresses.
@@ -308,8 +308,8 @@ func TestReleasedAddressStaysWithItsNamespace(t *testing.T) {
 		if slices.Contains(tenant, bank[0]) {
 			t.Errorf("the tenant got %v, which another namespace has just released", bank[0])
 		}
-		if again := slices.Index(tenant[1:], tenant[0]); again < 200 {
-			t.Errorf("the tenant got its first address again after %d pods, want at least 200", again)
+		if gap := slices.Index(tenant[1:], tenant[0]); gap < 200 {
+			t.Errorf("the tenant got its first address again after %d pods, want at least 200", gap)
 		}
 		for _, a := range cycle("shop", 1000) {
 			if slices.Contains(tenant, a) {
