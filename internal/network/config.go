@@ -94,7 +94,7 @@ type PodConfig struct {
 	// ID identifies the pod permanently (its UID). It must be a valid file name of at most 100
 	// bytes.
 	ID string
-	// Namespace is the pod's namespace in the API. A released address goes to another namespace as late as possible.
+	// Namespace is the pod's namespace in the API. For two minutes, no other namespace gets an address that the pod has released.
 	Namespace string
 	// NetNS is the path of an existing namespace to use. If it is empty, Attach creates one,
 	// pinned in the run directory, and Detach deletes it.

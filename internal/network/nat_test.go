@@ -308,34 +308,35 @@ func TestReleasedAddressStaysWithItsNamespace(t *testing.T) {
 		if slices.Contains(tenant, bank[0]) {
 			t.Errorf("the tenant got %v, which another namespace has just released", bank[0])
 		}
-		if gap := slices.Index(tenant[1:], tenant[0]); gap < 200 {
-			t.Errorf("the tenant got its first address again after %d pods, want at least 200", gap)
+		if gap := slices.Index(tenant[1:], tenant[0]); gap < 100 {
+			t.Errorf("the tenant got its first address again after %d pods, want at least 100", gap)
 		}
 		for _, a := range cycle("shop", 1000) {
 			if slices.Contains(tenant, a) {
 				t.Fatalf("another namespace got %v, which the tenant has just released", a)
 			}
 		}
-		time.Sleep(quarantine)
-		if a := cycle("shop", 100)[99]; !slices.Contains(tenant, a) {
-			t.Errorf("after the quarantine, another namespace got %v, want one of the tenant's former addresses", a)
-		}
 	})
 }
 
-func TestQuarantineKeepsNoPodFromStarting(t *testing.T) {
-	var p pool
-	p.setRange(prefix("10.1.0.0/30"))
-	for _, id := range []string{"a", "b"} {
-		if _, err := p.take(id, netip.Addr{}, applicant{namespace: "old"}); err != nil {
-			t.Fatal(err)
+func TestFullRangeEndsNoQuarantine(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		var p pool
+		p.setRange(prefix("10.1.0.0/30"))
+		for _, namespace := range []string{"bank", "tenant"} {
+			if _, err := p.take(namespace, netip.Addr{}, applicant{namespace: namespace}); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	p.free("b")
-	p.free("a")
-	if got, err := p.take("c", netip.Addr{}, applicant{namespace: "new"}); got != addr("10.1.0.2") || err != nil {
-		t.Errorf("got %v, %v; want the address that was released first, 10.1.0.2", got, err)
-	}
+		p.free("bank")
+		if got, err := p.take("thief", netip.Addr{}, applicant{namespace: "tenant"}); !errors.Is(err, apierr.ErrUnavailable) {
+			t.Errorf("during the quarantine: got %v, %v; want no free address", got, err)
+		}
+		time.Sleep(quarantine)
+		if got, err := p.take("thief", netip.Addr{}, applicant{namespace: "tenant"}); got != addr("10.1.0.1") || err != nil {
+			t.Errorf("after the quarantine: got %v, %v; want 10.1.0.1", got, err)
+		}
+	})
 }
 
 func TestWithheldAddressesAreNeverAssigned(t *testing.T) {

@@ -1,6 +1,7 @@
 package network
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 	"time"
@@ -20,7 +21,7 @@ type pool struct {
 	// namespaces has the namespace of each pod in byID, or "" for the pods of an earlier process.
 	namespaces map[string]string
 	// recent has the free addresses that pods have released within the quarantine, the oldest first. Service rules, routes and
-	// DNS caches may still lead there, so these addresses stay with their namespaces while other addresses are free.
+	// DNS caches may still lead there, so no other namespace gets these addresses.
 	recent []release
 }
 
@@ -32,7 +33,7 @@ type release struct {
 }
 
 // quarantine is how long a released address stays with its namespace.
-const quarantine = 10 * time.Minute
+const quarantine = 2 * time.Minute
 
 // applicant has PodConfig's fields Namespace, Reserved and Withheld.
 type applicant struct {
@@ -86,34 +87,33 @@ func (p *pool) take(id string, want netip.Addr, pod applicant) (netip.Addr, erro
 func (p *pool) choose(pod applicant) (netip.Addr, error) {
 	p.recent = slices.DeleteFunc(p.recent, func(r release) bool { return time.Since(r.at) >= quarantine })
 	avoided := slices.Concat(pod.reserved, pod.withheld)
-	var own, all []netip.Addr
+	var own, foreign []netip.Addr
 	for _, r := range p.recent {
-		if slices.Contains(avoided, r.address) {
-			continue
-		}
-		all = append(all, r.address)
-		if r.namespace == pod.namespace {
+		switch {
+		case r.namespace != pod.namespace:
+			foreign = append(foreign, r.address)
+		case !slices.Contains(avoided, r.address):
 			own = append(own, r.address)
 		}
 	}
-	// A tenant must not pass all addresses through the quarantine, or other namespaces would have to take these.
-	if len(own) > 0 && p.isScarce(len(avoided)) {
+	// One namespace must not pass all addresses through the quarantine, or the pods of other namespaces would have to wait.
+	if len(own) > 0 && p.isHalfUsed() {
 		return own[0], nil
 	}
-	if a, err := p.next(slices.Concat(avoided, all)); err == nil {
+	if a, err := p.next(slices.Concat(avoided, foreign, own)); err == nil {
 		return a, nil
 	}
-	if len(all) > 0 {
-		return all[0], nil
+	a, err := p.next(slices.Concat(pod.withheld, foreign))
+	if err != nil && len(foreign) > 0 {
+		return a, fmt.Errorf("%w, and other namespaces have released %d in the last %v", err, len(foreign), quarantine)
 	}
-	return p.next(pod.withheld)
+	return a, err
 }
 
-// isScarce reports whether at most an eighth of an IPv4 range is free, outside the quarantine, and not avoided.
-func (p *pool) isScarce(avoided int) bool {
-	usable := 1<<(32-p.cidr.Bits()) - 2
-	unused := usable - len(p.byAddr) - len(p.recent) - avoided
-	return unused <= usable/8
+// isHalfUsed reports whether at least half of an IPv4 range is assigned or in the quarantine.
+func (p *pool) isHalfUsed() bool {
+	size := 1 << (32 - p.cidr.Bits())
+	return len(p.byAddr)+len(p.recent) >= size/2
 }
 
 func (p *pool) give(id, namespace string, a netip.Addr) {
