@@ -11,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/controllers/nodelife"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -100,11 +101,19 @@ func TestLostWebhookBlocksNoFailover(t *testing.T) {
 	h := withHooks(t)
 	forced, err := claims.Forced(h.replicatedVolume(), "n2")
 	wants(t, err, nil, "")
+	node := h.must(h.create("nodes", "", "{metadata: {name: lost}}")).(*corev1.Node).DeepCopy()
 	h.must(h.create(validating, "", fmt.Sprintf(`{metadata: {name: a}, webhooks: [{name: a.example.org, sideEffects: None,
 		admissionReviewVersions: [v1], clientConfig: {service: {namespace: hooks, name: none}}, rules: [%s]}]}`, everything)))
 	if _, err := h.api.As(admin).Update(t.Context(), forced.DeepCopy()); !errors.Is(err, apierr.ErrInternal) {
 		t.Errorf("a user's write: %v, want the webhook's failure", err)
 	}
 	_, err = h.api.As(replicaCalls).Update(t.Context(), forced)
+	wants(t, err, nil, "")
+
+	node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionUnknown}}
+	if _, err := h.api.As(admin).UpdateStatus(t.Context(), node.DeepCopy()); !errors.Is(err, apierr.ErrInternal) {
+		t.Errorf("a user's write of the Node: %v, want the webhook's failure", err)
+	}
+	_, err = h.api.As(api.User{Name: nodelife.Identity.User.Name, Groups: admin.Groups}).UpdateStatus(t.Context(), node)
 	wants(t, err, nil, "")
 }

@@ -14,7 +14,10 @@ import (
 // ReplicaCalls is the user as which the control plane stores what nodes ask for by Nodes/ChangeReplica and Nodes/ReportReplica.
 const ReplicaCalls = "system:replica-calls"
 
-const replicaController = "system:serviceaccount:kube-system:replica-controller"
+const (
+	replicaController = "system:serviceaccount:kube-system:replica-controller"
+	nodeController    = "system:serviceaccount:kube-system:node-controller"
+)
 
 // ReplicationWriters returns the users that may write the record of a replicated volume.
 func ReplicationWriters() []string {
@@ -26,11 +29,16 @@ func ReplicationWriters() []string {
 	}
 }
 
-// FailsOver reports whether a request is a step of the replication protocol. Webhooks and policies do not review these steps:
-// a webhook may have been on the lost node, or may wait for the volume.
+// FailsOver reports whether a request is a step of the replication protocol, or declares a node lost. Webhooks and policies do not
+// review these steps: a webhook may have been on the lost node, or may wait for the volume.
 func FailsOver(r *Request) bool {
-	byProtocol := r.User.Name == ReplicaCalls || r.User.Name == replicaController
-	return byProtocol && r.Kind.KeyResource() == "persistentvolumes"
+	switch r.User.Name {
+	case ReplicaCalls, replicaController:
+		return r.Kind.KeyResource() == "persistentvolumes"
+	case nodeController:
+		return r.Kind.KeyResource() == "nodes"
+	}
+	return false
 }
 
 // ReplicationRecords returns the plug-in that keeps users from adding, changing or removing the record of a replicated volume,
