@@ -128,7 +128,7 @@ func (x nodeFit) taintedNode(candidates []*corev1.Node) *corev1.Node {
 func (x nodeFit) explainTaint(f *Finding, n *corev1.Node) {
 	taint := manualTaint(n, x.pod)
 	f.refine("it does not tolerate the taint "+taint.ToString()+" of node "+n.Name, nodeKey(n.Name))
-	f.Advice = "Give the pod a toleration, or remove the taint"
+	f.Advice = "Give the pod a toleration or, if all pods may use the node, remove the taint"
 	f.Remedy = remedy.Local("wherry taint node %s %s:%s-", remedy.Machine(n.Name), remedy.Key(taint.Key), remedy.Word(string(taint.Effect)))
 }
 
