@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -335,6 +336,44 @@ func TestFullRangeEndsNoQuarantine(t *testing.T) {
 		time.Sleep(quarantine)
 		if got, err := p.take("thief", netip.Addr{}, applicant{namespace: "tenant"}); got != addr("10.1.0.1") || err != nil {
 			t.Errorf("after the quarantine: got %v, %v; want 10.1.0.1", got, err)
+		}
+	})
+}
+
+func TestOnlyItsNamespaceTakesAnAddressBack(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		var p pools
+		ranges := []netip.Prefix{prefix("10.1.0.0/24")}
+		p.four.setRange(ranges[0])
+		first, err := p.take(PodConfig{ID: "of an earlier process"}, ranges)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.setNamespace("of an earlier process", "bank")
+		p.free("of an earlier process")
+		if got, err := p.take(PodConfig{ID: "a", Namespace: "tenant", Addresses: first}, ranges); !errors.Is(err, apierr.ErrConflict) {
+			t.Errorf("another namespace got %v, %v; want a conflict", got, err)
+		}
+		if got, err := p.take(PodConfig{ID: "b", Namespace: "bank", Addresses: first}, ranges); err != nil || got[0] != first[0] {
+			t.Errorf("the same namespace got %v, %v; want %v", got, err, first)
+		}
+	})
+}
+
+func TestBusyNodeReusesNoAddressAtOnce(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		var p pool
+		p.setRange(prefix("10.1.0.0/24"))
+		var used []netip.Addr
+		for i := range 300 {
+			a, err := p.take(strconv.Itoa(i), netip.Addr{}, applicant{namespace: "shop"})
+			if err != nil || slices.Contains(used[max(0, i-minReuseDistance+1):], a) {
+				t.Fatalf("pod %d got %v, %v; want an address that the last pods did not have", i, a, err)
+			}
+			used = append(used, a)
+			if i >= 200 {
+				p.free(strconv.Itoa(i))
+			}
 		}
 	})
 }

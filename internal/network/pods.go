@@ -96,7 +96,9 @@ func (n *Network) begin(cfg PodConfig) (p Pod, set settings, there bool, err err
 	if !n.now.ready {
 		return p, set, there, apierr.Unavailable("the node's network is not configured yet")
 	}
-	if !there {
+	if there {
+		n.addrs.setNamespace(cfg.ID, cfg.Namespace)
+	} else {
 		p = Pod{ID: cfg.ID, NetNS: cfg.NetNS, Link: linkName(cfg.ID)}
 		if p.Addresses, err = n.addrs.take(cfg, n.now.ranges); err != nil {
 			return p, set, there, err

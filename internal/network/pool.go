@@ -10,7 +10,7 @@ import (
 )
 
 // pool assigns the addresses of the node's range to pods. It continues after the last assigned
-// address, so that a released address is reused as late as possible. It never assigns the first
+// address, so that a released address is reused late; see choose. It never assigns the first
 // address, which the node uses on the VXLAN device, nor the last one, which looks like a
 // broadcast address.
 type pool struct {
@@ -18,7 +18,7 @@ type pool struct {
 	last   netip.Addr
 	byAddr map[netip.Addr]string
 	byID   map[string]netip.Addr
-	// namespaces has the namespace of each pod in byID, or "" for the pods of an earlier process.
+	// namespaces has the namespace of each pod in byID. That of an earlier process's pod is "" until the pod is attached again.
 	namespaces map[string]string
 	// recent has the free addresses that pods have released within the quarantine, the oldest first. Service rules, routes and
 	// DNS caches may still lead there, so no other namespace gets these addresses.
@@ -32,8 +32,13 @@ type release struct {
 	at        time.Time
 }
 
-// quarantine is how long a released address stays with its namespace.
-const quarantine = 2 * time.Minute
+const (
+	// quarantine is how long a released address stays with its namespace.
+	quarantine = 2 * time.Minute
+	// minReuseDistance is the number of addresses that a namespace has in the quarantine before it reuses the oldest, unless no other
+	// address is free.
+	minReuseDistance = 16
+)
 
 // applicant has PodConfig's fields Namespace, Reserved and Withheld.
 type applicant struct {
@@ -59,12 +64,17 @@ func (p *pool) take(id string, want netip.Addr, pod applicant) (netip.Addr, erro
 		p.byID = make(map[string]netip.Addr)
 		p.namespaces = make(map[string]string)
 	}
+	p.recent = slices.DeleteFunc(p.recent, func(r release) bool { return time.Since(r.at) >= quarantine })
 	if want.IsValid() {
 		if owner, ok := p.byAddr[want]; ok && owner != id {
 			return netip.Addr{}, apierr.New(apierr.ErrConflict, "address %v belongs to pod %s", want, owner)
 		}
 		if p.byID[id] != want && slices.Contains(pod.withheld, want) {
 			return netip.Addr{}, apierr.New(apierr.ErrConflict, "address %v is withheld", want)
+		}
+		isOthers := func(r release) bool { return r.address == want && r.namespace != pod.namespace && r.namespace != "" }
+		if slices.ContainsFunc(p.recent, isOthers) {
+			return netip.Addr{}, apierr.New(apierr.ErrConflict, "address %v has just been released by another namespace", want)
 		}
 		if p.cidr.IsValid() && !p.cidr.Contains(want) { // existing pods are registered before the range is known
 			return netip.Addr{}, apierr.New(apierr.ErrConflict, "address %v is not in this node's pod range %v", want, p.cidr)
@@ -85,7 +95,6 @@ func (p *pool) take(id string, want netip.Addr, pod applicant) (netip.Addr, erro
 
 // choose returns the best free address for a pod.
 func (p *pool) choose(pod applicant) (netip.Addr, error) {
-	p.recent = slices.DeleteFunc(p.recent, func(r release) bool { return time.Since(r.at) >= quarantine })
 	avoided := slices.Concat(pod.reserved, pod.withheld)
 	var own, foreign []netip.Addr
 	for _, r := range p.recent {
@@ -97,21 +106,27 @@ func (p *pool) choose(pod applicant) (netip.Addr, error) {
 		}
 	}
 	// One namespace must not pass all addresses through the quarantine, or the pods of other namespaces would have to wait.
-	if len(own) > 0 && p.isHalfUsed() {
+	if len(own) >= minReuseDistance && p.isHalfUsed() {
 		return own[0], nil
 	}
 	if a, err := p.next(slices.Concat(avoided, foreign, own)); err == nil {
 		return a, nil
 	}
-	a, err := p.next(slices.Concat(pod.withheld, foreign))
+	if len(own) > 0 {
+		return own[0], nil
+	}
+	a, err := p.next(slices.Concat(pod.withheld, foreign)) // a reserved address
 	if err != nil && len(foreign) > 0 {
 		return a, fmt.Errorf("%w, and other namespaces have released %d in the last %v", err, len(foreign), quarantine)
 	}
 	return a, err
 }
 
-// isHalfUsed reports whether at least half of an IPv4 range is assigned or in the quarantine.
+// isHalfUsed reports whether at least half of the range is assigned or in the quarantine. That never happens with IPv6.
 func (p *pool) isHalfUsed() bool {
+	if !p.cidr.Addr().Is4() {
+		return false
+	}
 	size := 1 << (32 - p.cidr.Bits())
 	return len(p.byAddr)+len(p.recent) >= size/2
 }
@@ -179,6 +194,15 @@ func (p *pools) take(cfg PodConfig, ranges []netip.Prefix) (out []netip.Addr, er
 		out = append(out, a)
 	}
 	return out, nil
+}
+
+// setNamespace records the namespace of a pod that already has its addresses.
+func (p *pools) setNamespace(id, namespace string) {
+	for _, family := range []*pool{&p.four, &p.six} {
+		if _, ok := family.byID[id]; ok {
+			family.namespaces[id] = namespace
+		}
+	}
 }
 
 func (p *pools) free(id string) {

@@ -20,7 +20,8 @@ type scans struct {
 // pod, and network policies accept tracked connections.
 //
 // A scan reads the kernel's whole table, so it cleans all free addresses at once. A free address stays clean, because
-// its packets are dropped before the kernel stores a connection. So there is about one scan for each pass through the range.
+// its packets are dropped before the kernel stores a connection. So there is about one scan for each pass through the range,
+// or through the addresses that a namespace reuses.
 func (n *Network) clean(p Pod, ranges []netip.Prefix) error {
 	s := &n.scans
 	s.mu.Lock()

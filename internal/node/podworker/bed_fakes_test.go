@@ -35,6 +35,9 @@ func (f *fakeNetwork) Attach(_ context.Context, cfg network.PodConfig) (network.
 	if f.fail != nil {
 		return network.Pod{}, f.fail
 	}
+	if cfg.Namespace == "" {
+		return network.Pod{}, errors.New("the pod has no namespace")
+	}
 	a := netip.MustParseAddr(cmp.Or(f.next, "10.244.0.7"))
 	if len(cfg.Addresses) > 0 {
 		a = cfg.Addresses[0]
