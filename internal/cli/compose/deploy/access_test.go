@@ -113,13 +113,20 @@ func TestAnotherProjectsNameNeedsConsent(t *testing.T) {
 
 func TestProjectWithoutARecordNeedsConsent(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	w.decline()
-	w.up(database("data:/data"), UpOptions{})
-	w.must(w.Kube.CoreV1().ConfigMaps(w.Namespace).Delete(t.Context(), projects.RecordName, metav1.DeleteOptions{}))
-	w.dir = t.TempDir()
-	w.refused(w.tryUp(database("data:/data"), UpOptions{}), "the answer was not yes")
-	w.printed("the data that the project shop already has")
+	for _, onlyClaims := range []bool{false, true} {
+		w := newFixture(t)
+		w.decline()
+		w.up(database("data:/data"), UpOptions{})
+		file := "services: {other: {image: app}}"
+		if onlyClaims {
+			w.must(w.project().Down(t.Context(), DownOptions{}))
+			file = database("data:/data")
+		}
+		w.must(w.Kube.CoreV1().ConfigMaps(w.Namespace).Delete(t.Context(), projects.RecordName, metav1.DeleteOptions{}))
+		w.dir = t.TempDir()
+		w.refused(w.tryUp(file, UpOptions{}), "the answer was not yes")
+		w.printed("the existing data of the project shop")
+	}
 }
 
 func TestWriterAboveAnotherNameOfAPathNeedsConsent(t *testing.T) {
