@@ -29,8 +29,9 @@ func ReplicationWriters() []string {
 	}
 }
 
-// FailsOver reports whether a request is a step of the replication protocol, or declares a node lost. Webhooks and policies do not
-// review these steps: a webhook may have been on the lost node, or may wait for the volume.
+// FailsOver reports whether a request is a step of the replication protocol, or the node controller's update of a Node, which
+// may declare the node lost. Webhooks and policies do not review these steps:
+// a webhook may have been on the lost node, or may wait for the volume.
 func FailsOver(r *Request) bool {
 	switch r.User.Name {
 	case ReplicaCalls, replicaController:
