@@ -9,7 +9,7 @@ import (
 )
 
 // TestOfflineImage runs the command of most tutorials on a cluster without internet access, after an
-// administrator has imported the image. The tag latest means that the node always asks the registry.
+// administrator has imported the image. The tag latest means the pull policy Always.
 func TestOfflineImage(t *testing.T) {
 	ns := harness.Namespace(t)
 	file := filepath.Join(t.TempDir(), "nginx.tar")
@@ -21,6 +21,6 @@ func TestOfflineImage(t *testing.T) {
 	}
 	harness.Wherry(t, "-n", ns, "create", "deployment", "web", "--image=nginx")
 	harness.Wherry(t, "-n", ns, "wait", "--for=condition=Available", "--timeout=180s", "deployment/web")
-	harness.Says(t, "imported on this machine, is used because its registry cannot be reached", "-n", ns, "get", "events")
+	harness.Says(t, "imported on this machine, is used without asking a registry", "-n", ns, "get", "events")
 	harness.Says(t, "Always", "-n", ns, "get", "pods", "-o", "jsonpath={.items[0].spec.containers[0].imagePullPolicy}")
 }

@@ -85,6 +85,9 @@ func (s Images) obtain(ctx context.Context, r *internalv1.NodeInspectImageReques
 			return img, nil
 		}
 	}
+	if img, ok := s.Store.Imported(ref); ok {
+		return img, nil
+	}
 	defer s.Changed.Send()
 	return s.Store.Pull(ctx, ref, logins...)
 }

@@ -83,11 +83,9 @@ func (l *puller) findImage(ctx context.Context, p *podRecord, c *container) {
 		l.useImage(p, c, img, fmt.Sprintf("Container image %q already present on machine", ref))
 		return
 	}
-	if c.pullCause != "" {
-		if img, event, ok := l.importedFallback(ref, c.pullCause); ok {
-			l.useImage(p, c, img, event)
-			return
-		}
+	if img, ok := l.images.Imported(ref); ok {
+		l.useImage(p, c, img, fmt.Sprintf("Container image %q, imported on this machine, is used without asking a registry", ref))
+		return
 	}
 	// That image is made without a registry.
 	if spec.ImagePullPolicy == corev1.PullNever && ref != routing.Image {
@@ -200,7 +198,6 @@ func (l *puller) recordPull(
 				ref, took, took, img.Size))
 		return
 	}
-	c.pullCause = shortCopy(because(err))
 	if img, event, ok := l.fallback(p, c, err); ok {
 		l.useImage(p, c, img, event)
 		return
@@ -222,7 +219,6 @@ func (l *puller) recordPull(
 func (l *puller) useImage(p *podRecord, c *container, img images.Image, event string) {
 	c.image = &img
 	c.pullFail = nil
-	c.pullCause = ""
 	p.event(corev1.EventTypeNormal, "Pulled", event)
 	if spec := p.spec(c.name); spec.ImagePullPolicy == corev1.PullAlways || !l.images.Permits(img) {
 		if err := l.images.Remember(template(l.cluster, p.pod, spec), img); err != nil {
@@ -258,20 +254,10 @@ func because(err error) string {
 	return fmt.Sprintf("because the pull failed: %v", err)
 }
 
-// importedFallback returns an imported image of the same name, with the message of the Event about its use.
-// It serves after any failed pull: Docker Hub answers an unknown name like a missing login.
-func (l *puller) importedFallback(ref, cause string) (_ images.Image, event string, ok bool) {
-	img, ok := l.images.Imported(ref)
-	return img, fmt.Sprintf("Container image %q, imported on this machine, is used %s", ref, cause), ok
-}
-
-// fallback returns the image to use after a failed pull, with the message of the Event about its use: an
-// imported image, or else the image that ran before, unless the registry has denied the pull.
+// fallback returns the image that ran before, with the message of the Event about its use after a failed pull. It returns false
+// if the registry has denied the pull.
 func (l *puller) fallback(p *podRecord, c *container, pullErr error) (_ images.Image, event string, ok bool) {
 	ref, _ := l.reference(p.pod, p.spec(c.name).Image)
-	if img, event, ok := l.importedFallback(ref, c.pullCause); ok {
-		return img, event, true
-	}
 	if denied(ref, pullErr) || ref == routing.Image {
 		return images.Image{}, "", false
 	}
@@ -280,7 +266,7 @@ func (l *puller) fallback(p *podRecord, c *container, pullErr error) (_ images.I
 		return images.Image{}, "", false
 	}
 	event = fmt.Sprintf("Container image %q, as it ran on this machine before (%s), is used %s",
-		ref, img.PinnedName(), c.pullCause)
+		ref, img.PinnedName(), shortCopy(because(pullErr)))
 	return img, event, true
 }
 

@@ -104,7 +104,6 @@ type container struct {
 	imageChanged time.Time
 	pulling      bool
 	pullFail     *problem
-	pullCause    string // describes the last pull if it has failed; see because
 	// imageVolumes are the state's image volumes that the container mounts.
 	imageVolumes []*container
 	// current is the newest run, running or ended. It is nil before the first run, and when an
@@ -464,7 +463,6 @@ func (s *state) applySpec(old, pod *corev1.Pod, now time.Time) {
 		} else if was[spec.Name] != spec.Image {
 			c.image = nil
 			c.pullFail = nil
-			c.pullCause = ""
 			c.config = nil
 			c.retryAt = time.Time{}
 			c.fails = 0

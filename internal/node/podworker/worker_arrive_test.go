@@ -77,14 +77,9 @@ func TestImageArrives(t *testing.T) {
 			"already present on machine"},
 		"never pulled": {corev1.PullNever, nil, 0, false, 0, "Running Ready | a Running ready", "already present on machine"},
 		"imported, to be pulled always": {corev1.PullAlways, unreachable, 0, true, 0, "Running Ready | a Running ready",
-			`Normal Pulled: Container image "no/such", imported on this machine, is used because its registry cannot be reached: ` +
-				`pull no/such: dial tcp: no route to host`},
+			`Normal Pulled: Container image "no/such", imported on this machine, is used without asking a registry`},
 		"a login of another pod is not for all": {corev1.PullAlways, unreachable, 0, false, 0, "Pending | a ErrImagePull",
 			"Warning Failed: Error: ErrImagePull"},
-		"imported, and unknown to the registry": {corev1.PullAlways, apierr.New(apierr.ErrNotFound, "unknown"), 0, true, 0,
-			"Running Ready | a Running ready", "imported on this machine, is used because the pull failed: unknown"},
-		"imported, and unknown to Docker Hub": {corev1.PullAlways, apierr.New(apierr.ErrUnauthorized, "denied"), 0, true, 0,
-			"Running Ready | a Running ready", "imported on this machine, is used because the pull failed: denied"},
 		"while a pull hangs": {corev1.PullIfNotPresent, unreachable, time.Hour, false, pullEnds,
 			"Running Ready | a Running ready", "already present on machine"},
 	}
@@ -110,15 +105,17 @@ func TestImageArrives(t *testing.T) {
 			})
 		})
 	}
-	// An image that was imported earlier is used without any back-off.
+	// An image that was imported earlier is used, although a registry has the name too.
 	inBubble(t, func(b *bed) {
-		b.imgs.fail = unreachable
 		b.imgs.put("no/such", true)
 		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
 		p.Spec.Containers[0].Image = "no/such"
 		p.Spec.Containers[0].ImagePullPolicy = corev1.PullAlways
 		b.run(p)
 		b.is(p, "Running Ready | a Running ready")
+		if b.had("Pulling") {
+			t.Errorf("events\n%s\nwant no pull", strings.Join(b.events, "\n"))
+		}
 	})
 	// An image that was pulled before, perhaps with credentials, is available to all pods once it
 	// is imported.

@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"compress/gzip"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
@@ -248,19 +250,18 @@ func TestPullTakesNoImportedName(t *testing.T) {
 	spec := two()
 	spec.Env = []string{"FROM=registry"}
 	b.push(t, "app:1", spec)
-	pulled := must(b.Pull(t.Context(), name))(t)
-	if pulled.ID == own.ID {
-		t.Fatal("the pull returns the imported image, want the registry's")
+	_, err := b.Pull(t.Context(), name)
+	failsWith(t, err, apierr.ErrConflict, "wherry image remove")
+
+	// A pull that began before the import ends after it.
+	all := maps.Clone(b.catalog.snapshot())
+	all.enter(&record{ID: "pulled"}, naming{tags: []string{name}})
+	if got := all.find(name).ID; got != own.ID {
+		t.Errorf("after a late pull, the name leads to %q, want the imported image %s", got, own.ID)
 	}
-	if got, _ := b.Lookup(name); got.ID != own.ID {
-		t.Errorf("after a pull, the name leads to %q, want the imported image %s", got.ID, own.ID)
-	}
-	if got, _ := b.Lookup(pulled.PinnedName()); got.ID != pulled.ID {
-		t.Errorf("the digest leads to %q, want the pulled image %s", got.ID, pulled.ID)
-	}
+
 	must(0, b.Remove(t.Context(), name))(t)
-	must(b.Pull(t.Context(), name))(t)
-	if got, _ := b.Lookup(name); got.ID != pulled.ID {
-		t.Errorf("without the import, the name leads to %q, want the pulled image %s", got.ID, pulled.ID)
+	if got := must(b.Pull(t.Context(), name))(t); got.ID == own.ID {
+		t.Error("without the import, a pull returns the imported image, want the registry's")
 	}
 }

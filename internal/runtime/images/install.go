@@ -71,12 +71,11 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 	for _, index := range b.indexes {
 		r.Documents = append(r.Documents, digestOf(index))
 	}
-	granted := in.catalog.snapshot().grant(n)
-	unchanged := func(old *record) bool { return old.covers(r, granted) }
+	unchanged := func(old *record) bool { return old.covers(r, n) }
 	if img, ok := in.catalog.use(r.ID, unchanged); ok {
 		return img, nil // repeating a pull writes nothing
 	}
-	if err := in.catalog.change(func(images records) { r = images.enter(r, images.grant(n)) }); err != nil {
+	if err := in.catalog.change(func(images records) { r = images.enter(r, n) }); err != nil {
 		return Image{}, err
 	}
 	in.added.Send() // a pending signal covers any number of images
@@ -115,18 +114,12 @@ func (r *record) covers(next *record, n naming) bool {
 	return hasContent && hasNames && slices.Equal(admit(r, n.logins), r.Logins)
 }
 
-// grant returns n without the tags that belong to imported images, unless n imports them. Any tenant can make the node pull a name,
-// perhaps from a registry of its own, and the pods of all namespaces would then run that image.
-func (all records) grant(n naming) naming {
-	isTaken := func(tag string) bool { return all.importedAs(tag) != nil && !slices.Contains(n.imported, tag) }
-	if n.stamp == "" {
-		n.tags = slices.DeleteFunc(slices.Clone(n.tags), isTaken)
-	}
-	return n
-}
-
-// enter adds an image with the names n, which other images lose, and returns its record.
+// enter adds an image with the names n, which other images lose, and returns its record. Only an import takes an imported name:
+// a pull may have begun before the import.
 func (all records) enter(fresh *record, n naming) *record {
+	if len(n.imported) == 0 {
+		n.tags = slices.DeleteFunc(slices.Clone(n.tags), func(tag string) bool { return all.importedAs(tag) != nil })
+	}
 	old := all[fresh.ID]
 	r := *fresh
 	if old != nil {

@@ -161,6 +161,7 @@ func (s *Store) Remembered(template string) (Image, bool) {
 // not transfer blobs that are already present. It tries the registry's mirrors and then the registry;
 // at each, the logins that belong to it: creds, the node's, the cluster's, then none. Concurrent calls
 // for the same image share one pull, which continues as long as it makes progress and a caller waits.
+// Pull refuses the tag of an imported image with ErrConflict.
 func (s *Store) Pull(ctx context.Context, ref string, creds ...Auth) (Image, error) {
 	return s.puller.pull(ctx, ref, creds)
 }

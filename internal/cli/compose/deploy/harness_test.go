@@ -122,7 +122,6 @@ func (n nodeImages) InspectImage(
 		if n.w.ids[r.GetReference()] != "imported" {
 			n.w.ids[r.GetReference()] = "pulled"
 		}
-		return imageStream{id: "pulled"}, nil
 	}
 	return imageStream{id: n.w.ids[r.GetReference()]}, nil
 }

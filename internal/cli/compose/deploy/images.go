@@ -196,18 +196,14 @@ func (p *imagePlan) pull(ctx context.Context, name string) (translate.Image, err
 		mode = wherryv1.ImagePull_IMAGE_PULL_MISSING // also finds an imported image on other nodes
 	}
 	image, err := p.obtain(ctx, name, mode, progress.Set)
-	if err != nil {
-		return image, err
+	switch {
+	case err != nil:
+	case image.Imported:
+		report("Imported, so not pulled")
+	default:
+		report("Pulled")
 	}
-	report("Pulled")
-	named, err := p.inspect(ctx, name, wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED, func(string) {})
-	if err != nil {
-		return image, err
-	}
-	if named.Imported && named.ID != image.ID {
-		p.out.warn("the name %s stays with an imported image; to follow the registry, first run: wherry image remove %[1]s", name)
-	}
-	return image, nil
+	return image, err
 }
 
 func (p *imagePlan) build(ctx context.Context, n need) (translate.Image, error) {

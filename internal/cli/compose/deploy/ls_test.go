@@ -87,14 +87,14 @@ func (noImages) InspectImage(
 	return imageStream{}, nil
 }
 
-func TestPullOfAnImportedNameWarns(t *testing.T) {
+func TestPullSaysThatANameIsImported(t *testing.T) {
 	t.Parallel()
 	for id, want := range map[string]bool{"imported": true, "1": false} {
 		w := newFixture(t)
 		w.ids["app"] = id
 		w.must(w.project().Pull(t.Context(), w.load("services: {web: {image: app}}"), PullOptions{}))
-		if got := strings.Contains(w.output.String(), "wherry image remove app"); got != want {
-			t.Errorf("image %s: the output is %q, want a warning: %v", id, &w.output, want)
+		if got := strings.Contains(w.output.String(), "not pulled"); got != want {
+			t.Errorf("image %s: the output is %q, want a note on the import: %v", id, &w.output, want)
 		}
 	}
 }
