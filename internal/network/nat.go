@@ -17,6 +17,8 @@ import (
 //     pods to a node behind VXLAN are masqueraded with this node's address, which
 //     that node trusts. Therefore pods cannot send to the VXLAN port of nodes,
 //     neither directly nor through a service.
+//   - Masquerading gives no connection to such a node the VXLAN port as its source.
+//     That node's VXLAN packets would count as the connection's answers.
 //   - Connections of pods to destinations outside the cluster are masqueraded
 //     with the node's address. This includes nodes behind VXLAN, because the
 //     routers in between may not know pod addresses. It includes all nodes if a
@@ -59,6 +61,12 @@ func render(family nft.Family, cfg Config, w wanted) *nft.Table {
 			Rules: []nft.Rule{
 				{udp, port, toRemote, nft.LinkLike(nft.InputLink, podLinkPrefix), drop},
 				{udp, port, toRemote, nft.Translated(), drop},
+			},
+		}, nft.Chain{
+			Name: "vxlan-source",
+			Hook: &nft.Hook{Type: "filter", At: nft.Postrouting, Priority: nft.PrioritySNAT + 1}, // before the connection is stored
+			Rules: []nft.Rule{
+				{udp, nft.Is(nft.SourcePort, nft.Port(cfg.VXLANPort)), nft.Is(nft.SourceAddr, nft.Addr(w.tunnel)), toRemote, drop},
 			},
 		})
 	}

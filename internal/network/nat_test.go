@@ -112,6 +112,10 @@ func TestRender(t *testing.T) {
 		meta l4proto udp th dport 8472 ip daddr @remote-nodes iifname "whp*" drop
 		meta l4proto udp th dport 8472 ip daddr @remote-nodes ct status dnat drop
 	}
+	chain vxlan-source {
+		type filter hook postrouting priority 101; policy accept;
+		meta l4proto udp th sport 8472 ip saddr 10.0.0.1 ip daddr @remote-nodes drop
+	}
 	chain leaving {
 		ip daddr 10.244.0.0/16 return
 		ip daddr 10.96.0.0/16 return

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/derivedmac"
@@ -237,6 +238,37 @@ func TestForgedVXLAN(t *testing.T) {
 		l.send(way.from, "", way.to, forged)
 		l.send(a.NetNS, "", victim.Addresses[0].String()+":80", []byte("honest"))
 		wantHonest(t, server)
+	}
+}
+
+// Masquerading chooses the VXLAN port for one connection in 64,000. The test's rule makes that choice for every connection.
+func TestPodReceivesNoVXLAN(t *testing.T) {
+	l := newLab(t)
+	ns1, ns2 := l.host("h1", "10.0.0.1/24"), l.host("h2", "10.0.0.2/24")
+	n1, n2 := l.node(ns1), l.node(ns2)
+	c1, c2 := config(1, 2), config(2, 1)
+	c1.Encapsulation, c2.Encapsulation = EncapAlways, EncapAlways
+	l.apply(n1, c1)
+	l.apply(n2, c2)
+	spy := l.attach(n1, "spy")
+	l.script(ns1, `nft 'table ip chance { chain post { type nat hook postrouting priority 99; udp length 11 snat to 10.0.0.1:8472; }; }'`)
+	peer := l.receive(ns2, ":40000")
+	l.send(spy.NetNS, "", "10.0.0.2:40000", []byte("spy"))
+	l.send(spy.NetNS, "", "10.0.0.2:40000", []byte("honest"))
+	wantHonest(t, peer)
+
+	var flows []*netlink.ConntrackFlow
+	err := netns.Do(ns1, func() (err error) {
+		flows, err = netlink.ConntrackTableList(netlink.ConntrackTable, unix.AF_INET)
+		return err
+	})
+	if err != nil || len(flows) == 0 {
+		t.Fatalf("the node has %d connections, %v; want the honest one", len(flows), err)
+	}
+	for _, flow := range flows {
+		if flow.Reverse.DstPort == defaultVXLANPort {
+			t.Errorf("the peer's VXLAN packets would go to the pod as answers of %v", flow)
+		}
 	}
 }
 
