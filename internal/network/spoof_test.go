@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/derivedmac"
@@ -241,7 +240,7 @@ func TestForgedVXLAN(t *testing.T) {
 	}
 }
 
-// Masquerading chooses the VXLAN port for one connection in 64,000. The test's rule makes that choice for every connection.
+// Masquerading chooses the VXLAN port for one connection in 64,000. The test's rule makes that choice for a datagram of three bytes.
 func TestPodReceivesNoVXLAN(t *testing.T) {
 	l := newLab(t)
 	ns1, ns2 := l.host("h1", "10.0.0.1/24"), l.host("h2", "10.0.0.2/24")
@@ -253,23 +252,18 @@ func TestPodReceivesNoVXLAN(t *testing.T) {
 	spy := l.attach(n1, "spy")
 	l.script(ns1, `nft 'table ip chance { chain post { type nat hook postrouting priority 99; udp length 11 snat to 10.0.0.1:8472; }; }'`)
 	peer := l.receive(ns2, ":40000")
-	l.send(spy.NetNS, "", "10.0.0.2:40000", []byte("spy"))
-	l.send(spy.NetNS, "", "10.0.0.2:40000", []byte("honest"))
-	wantHonest(t, peer)
-
-	var flows []*netlink.ConntrackFlow
-	err := netns.Do(ns1, func() (err error) {
-		flows, err = netlink.ConntrackTableList(netlink.ConntrackTable, unix.AF_INET)
-		return err
-	})
-	if err != nil || len(flows) == 0 {
-		t.Fatalf("the node has %d connections, %v; want the honest one", len(flows), err)
-	}
-	for _, flow := range flows {
-		if flow.Reverse.DstPort == defaultVXLANPort {
-			t.Errorf("the peer's VXLAN packets would go to the pod as answers of %v", flow)
+	socket := l.receive(spy.NetNS, ":5000")
+	write := func(from net.PacketConn, to, text string) {
+		if _, err := from.WriteTo([]byte(text), net.UDPAddrFromAddrPort(netip.MustParseAddrPort(to))); err != nil {
+			t.Fatal(err)
 		}
 	}
+	write(socket, "10.0.0.2:40000", "spy")
+	l.send(spy.NetNS, "", "10.0.0.2:40000", []byte("honest"))
+	wantHonest(t, peer)
+	write(peer, "10.0.0.1:8472", "another pod's packet")
+	l.send(ns2, "", spy.Addresses[0].String()+":5000", []byte("honest"))
+	wantHonest(t, socket)
 }
 
 // services creates UDP services with one endpoint, which accept clients from everywhere.
