@@ -189,11 +189,25 @@ func (s sourceElsewhere) compile(p *program) {
 }
 
 // ctStatusDNAT is IPS_DST_NAT of the kernel's nf_conntrack_common.h.
-const ctStatusDNAT = 1 << 5
+const (
+	ctStatusSNAT = 1 << 4
+	ctStatusDNAT = 1 << 5
+)
 
 func (s translated) compile(p *program) {
 	p.add(&expr.Ct{Key: expr.CtKeySTATUS, Register: register(0)})
 	p.maskNotZero(ctStatusDNAT)
+}
+
+func (s onlyMasqueraded) compile(p *program) {
+	p.add(
+		&expr.Ct{Key: expr.CtKeySTATUS, Register: register(0)},
+		&expr.Bitwise{
+			SourceRegister: register(0), DestRegister: register(0), Len: 4,
+			Mask: binary.NativeEndian.AppendUint32(nil, ctStatusSNAT|ctStatusDNAT), Xor: make([]byte, 4),
+		},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: register(0), Data: binary.NativeEndian.AppendUint32(nil, ctStatusSNAT)},
+	)
 }
 
 // ctEstablished and ctRelated are the bits of the kernel's NF_CT_STATE_BIT for IP_CT_ESTABLISHED and

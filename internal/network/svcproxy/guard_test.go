@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os/exec"
 	"testing"
 	"time"
 
@@ -80,6 +81,40 @@ func TestHostKeepsItsPorts(t *testing.T) {
 		return err
 	})
 	r.answers(r.outside, "udp4", "10.0.0.1:81", "late 10.0.0.9")
+}
+
+// TestPodGetsNoNodePortAsItsSource: masquerading chooses a given port for one connection in 64,000. The test's rule makes that
+// choice for every connection.
+func TestPodGetsNoNodePortAsItsSource(t *testing.T) {
+	r := newRack(t, network.EncapAuto)
+	a, spy := r.pod(0, "a"), r.pod(0, "spy")
+	r.apply(0, []Service{{Name: "bank/s", ClusterIPs: []netip.Addr{addr("10.96.1.1")},
+		Ports: []Port{{Protocol: UDP, Port: 80, NodePort: 30080, Endpoints: []netip.AddrPort{at(a)}}}}})
+	const chance = `table ip chance { chain post { type nat hook postrouting priority 99; udp dport 5555 snat to 10.0.0.1:30080; }; }`
+	if err := netns.Do(r.nodes[0], exec.CommandContext(t.Context(), "nft", chance).Run); err != nil {
+		t.Fatal(err)
+	}
+	send := func(ns string, port int, to string) (c *net.UDPConn) {
+		err := netns.Do(ns, func() (err error) {
+			if c, err = net.DialUDP("udp4", &net.UDPAddr{Port: port}, net.UDPAddrFromAddrPort(endpoint(to))); err == nil {
+				_, err = c.Write([]byte("hi"))
+			}
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close() })
+		return c
+	}
+	send(spy.NetNS, 0, "10.0.0.9:5555")
+	r.answers(spy.NetNS, "udp4", "10.96.1.1:80", "a "+spy.Addresses[0].String()) // the node has now handled the first datagram
+	client := send(r.outside, 5555, "10.0.0.1:30080")
+	_ = client.SetReadDeadline(time.Now().Add(time.Minute))
+	answer := make([]byte, 99)
+	if _, err := client.Read(answer); err != nil || answer[0] != 'a' {
+		t.Errorf("the client got %.20q, %v; want the answer of the Service's pod", answer, err)
+	}
 }
 
 // TestOwnConnections: an external address does not divert connections of the daemons, but they

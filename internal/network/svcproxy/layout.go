@@ -19,9 +19,10 @@ const (
 
 // The sets that always exist.
 const (
-	setServices     = "services"  // address, protocol, port → chain
-	setInside       = "inside"    // the same, where it differs for the node and its pods
-	setBalancers    = "balancers" // the frontends of load balancers
+	setServices     = "services"      // address, protocol, port → chain
+	setInside       = "inside"        // the same, where it differs for the node and its pods
+	setBalancers    = "balancers"     // the frontends of load balancers
+	setPublishedUDP = "published-udp" // the UDP frontends other than cluster IPs
 	setUntranslated = "untranslated"
 	setHairpin      = "hairpin"  // a local endpoint, as source and destination
 	setAffinity     = "affinity" // client, address, protocol, port → endpoint
@@ -34,7 +35,7 @@ func fixedSet(f nft.Family, name string) nft.Set {
 	switch name {
 	case setServices, setInside:
 		return nft.Set{Name: name, Key: frontend, Verdicts: true}
-	case setBalancers:
+	case setBalancers, setPublishedUDP:
 		return nft.Set{Name: name, Key: frontend}
 	case setHairpin:
 		return nft.Set{Name: name, Key: []nft.Type{f.AddrType(), f.AddrType()}}
@@ -51,7 +52,7 @@ func frame(in *input) *nft.Table {
 	cfg := &in.Config
 	f := in.family
 	t := &nft.Table{Family: f, Name: tableName, Sets: []nft.Set{f.AddrSet(setUntranslated, cfg.Untranslated)}}
-	for _, name := range []string{setServices, setInside, setBalancers, setHairpin, setAffinity} {
+	for _, name := range []string{setServices, setInside, setBalancers, setPublishedUDP, setHairpin, setAffinity} {
 		t.Sets = append(t.Sets, fixedSet(f, name))
 	}
 	jump := nft.Rule{nft.Do(nft.Verdict{Action: nft.Jump, Chain: "services"})}
@@ -65,6 +66,8 @@ func frame(in *input) *nft.Table {
 		{Name: "output", Hook: &nft.Hook{Type: "nat", At: nft.Output, Priority: nft.PriorityDNAT}, Rules: output(cfg)},
 		{Name: "from-node", Rules: []nft.Rule{{inside}, jump}},
 		{Name: "postrouting", Hook: &nft.Hook{Type: "nat", At: nft.Postrouting, Priority: nft.PrioritySNAT}, Rules: masquerade(f)},
+		{Name: "stray-postrouting", Hook: &nft.Hook{Type: "filter", At: nft.Postrouting, Priority: nft.PrioritySNAT + 1},
+			Rules: dropPublishedSource()},
 		{Name: "stray-prerouting", Hook: &nft.Hook{Type: "filter", At: nft.Prerouting, Priority: nft.PriorityFilter},
 			Rules: dropUntranslated(cfg)},
 		{Name: "stray-output", Hook: &nft.Hook{Type: "filter", At: nft.Output, Priority: nft.PriorityFilter}, Rules: dropUntranslated(cfg)},
@@ -112,6 +115,15 @@ func dropUntranslated(cfg *Config) []nft.Rule {
 		})
 	}
 	return rules
+}
+
+// dropPublishedSource drops a pod's datagram if masquerading has given it a Service's address and port as its source, so the kernel
+// does not store the connection. The packets of that Service's client would otherwise count as answers, and go to the pod.
+func dropPublishedSource() []nft.Rule {
+	return []nft.Rule{{
+		nft.Is(nft.L4Proto, nft.Proto(uint8(UDP))), nft.OnlyMasqueraded(),
+		nft.In(setPublishedUDP, nft.Fields(nft.SourceAddr, nft.L4Proto, nft.SourcePort)...), nft.Do(nft.Verdict{Action: nft.Drop}),
+	}}
 }
 
 // masquerade returns the rules for connections whose answers would otherwise not return through this node.

@@ -81,6 +81,9 @@ func (t target) entries(yield func(set string, e nft.Element)) {
 	if t.rank == rankBalancer {
 		yield(setBalancers, nft.Element{Key: key})
 	}
+	if t.proto == UDP && t.rank != rankCluster && !t.inside {
+		yield(setPublishedUDP, nft.Element{Key: key})
+	}
 	set := t.choice().mapName()
 	for i, ep := range t.endpoints {
 		yield(set, nft.Element{Key: key + nft.Mark(uint32(i)), Value: nft.Endpoint(ep)})
