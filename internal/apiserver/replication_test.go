@@ -114,6 +114,18 @@ func TestLostWebhookBlocksNoFailover(t *testing.T) {
 	if _, err := h.api.As(admin).UpdateStatus(t.Context(), node.DeepCopy()); !errors.Is(err, apierr.ErrInternal) {
 		t.Errorf("a user's write of the Node: %v, want the webhook's failure", err)
 	}
-	_, err = h.api.As(api.User{Name: nodelife.Identity.User.Name, Groups: admin.Groups}).UpdateStatus(t.Context(), node)
+	lost, err := h.api.As(api.User{Name: nodelife.Identity.User.Name, Groups: admin.Groups}).UpdateStatus(t.Context(), node)
 	wants(t, err, nil, "")
+	node = lost.(*corev1.Node).DeepCopy()
+	node.Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeOutOfService, Effect: corev1.TaintEffectNoExecute}}
+	_, err = h.api.As(api.User{Name: "system:apiserver", Groups: admin.Groups}).Update(t.Context(), node)
+	wants(t, err, nil, "")
+
+	noded := h.api.As(api.User{Name: "system:node:lost", Groups: []string{"system:nodes"}})
+	node.Status.Conditions[0].Status = corev1.ConditionTrue
+	wants(t, noded.ReportNode(t.Context(), node), nil, "")
+	node.Status.Conditions[0].Reason = "Changed"
+	if err := noded.ReportNode(t.Context(), node); !errors.Is(err, apierr.ErrInternal) {
+		t.Errorf("the report of a ready node: %v, want the webhook's failure", err)
+	}
 }

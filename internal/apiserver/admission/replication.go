@@ -17,6 +17,8 @@ const ReplicaCalls = "system:replica-calls"
 const (
 	replicaController = "system:serviceaccount:kube-system:replica-controller"
 	nodeController    = "system:serviceaccount:kube-system:node-controller"
+	// member taints the node of a former voter after a takeover.
+	member = "system:apiserver"
 )
 
 // ReplicationWriters returns the users that may write the record of a replicated volume.
@@ -29,17 +31,28 @@ func ReplicationWriters() []string {
 	}
 }
 
-// FailsOver reports whether a request is a step of the replication protocol, or the node controller's update of a Node, which
-// may declare the node lost. Webhooks and policies do not review these steps:
-// a webhook may have been on the lost node, or may wait for the volume.
+// FailsOver reports whether a request is a step of the replication protocol, or may declare a node lost. Webhooks and policies
+// do not review these steps: a webhook may have been on the lost node, or may wait for the volume.
 func FailsOver(r *Request) bool {
-	switch r.User.Name {
-	case ReplicaCalls, replicaController:
-		return r.Kind.KeyResource() == "persistentvolumes"
-	case nodeController:
-		return r.Kind.KeyResource() == "nodes"
+	switch r.Kind.KeyResource() {
+	case "persistentvolumes":
+		return r.User.Name == ReplicaCalls || r.User.Name == replicaController
+	case "nodes":
+		return r.User.Name == nodeController || r.User.Name == member
 	}
 	return false
+}
+
+// NodeReturns reports whether a node reports its status while its Node is lost or not ready. Such a request passes a webhook that
+// cannot be called, since the webhook's pod may need the node. It skips no other review, because a node can declare itself not ready.
+func NodeReturns(r *Request) bool {
+	old, exists := r.Old.(*corev1.Node)
+	if !exists || r.Node != old.Name || r.Subresource != "status" {
+		return false
+	}
+	return slices.ContainsFunc(old.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue
+	})
 }
 
 // ReplicationRecords returns the plug-in that keeps users from adding, changing or removing the record of a replicated volume,

@@ -99,7 +99,7 @@ func (p *Plugins) mutateHooks(ctx context.Context, r *request, s *rounds) (chang
 		}
 		did, err := p.mutateHook(ctx, h, r, v)
 		if f := (*failure)(nil); errors.As(err, &f) {
-			if err = p.failed(ctx, h, f); err == nil {
+			if err = p.failed(ctx, h, r, f); err == nil {
 				r.Annotate(fmt.Sprintf("failed-open.mutation.webhook.admission.k8s.io/round_%d_index_%d", s.number, i), h.name)
 			}
 		}
@@ -132,14 +132,14 @@ func mutation(h *hook, changed bool) string {
 }
 
 // failed applies the failurePolicy to a failed call. It returns nil if the request may continue.
-func (p *Plugins) failed(ctx context.Context, h *hook, f *failure) error {
+func (p *Plugins) failed(ctx context.Context, h *hook, r *request, f *failure) error {
 	if ctx.Err() != nil { // the request timed out or was canceled
 		return apierr.Timeout("request did not complete within requested timeout", 0)
 	}
-	if !h.ignore {
+	if !h.ignore && !own.NodeReturns(r.Request) {
 		return apierr.Internal(f)
 	}
-	p.log.Warn("call webhook failed; failurePolicy is Ignore", "webhook", h.name, "err", f.cause)
+	p.log.Warn("call webhook failed; the request continues", "webhook", h.name, "err", f.cause)
 	return nil
 }
 

@@ -58,7 +58,7 @@ func (p *Plugins) validateHooks(ctx context.Context, r *request) error {
 	for i, c := range calls {
 		r.note(c.hook, c.answer)
 		if f := (*failure)(nil); errors.As(c.err, &f) {
-			if c.err = p.failed(ctx, c.hook, f); c.err == nil {
+			if c.err = p.failed(ctx, c.hook, r, f); c.err == nil {
 				r.Annotate(fmt.Sprintf("failed-open.validating.webhook.admission.k8s.io/round_0_index_%d", i), c.hook.name)
 			}
 		}
