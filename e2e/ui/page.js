@@ -21,7 +21,8 @@ const open = async (url, status = 200) => assert.equal((await page.goto(new URL(
 async function check() {
   assert.doesNotMatch(await page.content(), /swordfish|ZgotmplZ/);
   assert.equal(await page.locator("main script, main img").count(), 0);
-  assert.deepEqual(await page.locator(".note").allTextContents(), []);
+  const isAboutLostNode = (note) => ["broken", "limited"].includes(scene) && note.startsWith("The ended pods of node n3 are missing");
+  assert.deepEqual((await page.locator(".note").allTextContents()).filter((note) => !isAboutLostNode(note)), []);
   assert.equal(await page.evaluate(() => "hacked" in window), false);
 }
 
