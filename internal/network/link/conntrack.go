@@ -20,6 +20,8 @@ type Connection struct {
 	Destination netip.AddrPort
 	// Server is the address that answers: Destination, or what it was translated to.
 	Server netip.AddrPort
+	// Client is the address that gets the answers: Source, or what it was masqueraded as.
+	Client netip.AddrPort
 }
 
 // ForgetConnections deletes the connections for which drop returns true. It calls drop for
@@ -70,7 +72,7 @@ func (h *Handle) ForgetConnections(drop func(Connection) bool) error {
 // connection parses the attributes of a conntrack entry.
 func connection(attributes []byte) (c Connection) {
 	c.Protocol, c.Source, c.Destination = tuple(attribute(attributes, nl.CTA_TUPLE_ORIG))
-	_, c.Server, _ = tuple(attribute(attributes, nl.CTA_TUPLE_REPLY))
+	_, c.Server, c.Client = tuple(attribute(attributes, nl.CTA_TUPLE_REPLY))
 	return c
 }
 

@@ -86,10 +86,22 @@ func TestHostKeepsItsPorts(t *testing.T) {
 // TestPodGetsNoNodePortAsItsSource: masquerading chooses a given port for one connection in 64,000. The test's rule makes that
 // choice for every connection.
 func TestPodGetsNoNodePortAsItsSource(t *testing.T) {
+	t.Run("the Service is first", func(t *testing.T) { testSourcePort(t, 30080, true) })
+	t.Run("the pod is first", func(t *testing.T) { testSourcePort(t, 0, true) })
+	t.Run("the pod is older than the rules", func(t *testing.T) { testSourcePort(t, 0, false) })
+}
+
+// testSourcePort lets a pod send while a Service has the node port early, or while there are no rules. Then the Service gets 30080.
+func testSourcePort(t *testing.T, early uint16, hasRules bool) {
 	r := newRack(t, network.EncapAuto)
 	a, spy := r.pod(0, "a"), r.pod(0, "spy")
-	r.apply(0, []Service{{Name: "bank/s", ClusterIPs: []netip.Addr{addr("10.96.1.1")},
-		Ports: []Port{{Protocol: UDP, Port: 80, NodePort: 30080, Endpoints: []netip.AddrPort{at(a)}}}}})
+	publish := func(nodePort uint16) {
+		r.apply(0, []Service{{Name: "bank/s", ClusterIPs: []netip.Addr{addr("10.96.1.1")},
+			Ports: []Port{{Protocol: UDP, Port: 80, NodePort: nodePort, Endpoints: []netip.AddrPort{at(a)}}}}})
+	}
+	if hasRules {
+		publish(early)
+	}
 	const chance = `table ip chance { chain post { type nat hook postrouting priority 99; udp dport 5555 snat to 10.0.0.1:30080; }; }`
 	if err := netns.Do(r.nodes[0], exec.CommandContext(t.Context(), "nft", chance).Run); err != nil {
 		t.Fatal(err)
@@ -108,7 +120,8 @@ func TestPodGetsNoNodePortAsItsSource(t *testing.T) {
 		return c
 	}
 	send(spy.NetNS, 0, "10.0.0.9:5555")
-	r.answers(spy.NetNS, "udp4", "10.96.1.1:80", "a "+spy.Addresses[0].String()) // the node has now handled the first datagram
+	r.answers(spy.NetNS, "udp4", at(a).String(), "a "+spy.Addresses[0].String()) // the node has now handled the first datagram
+	publish(30080)
 	client := send(r.outside, 5555, "10.0.0.1:30080")
 	_ = client.SetReadDeadline(time.Now().Add(time.Minute))
 	answer := make([]byte, 99)

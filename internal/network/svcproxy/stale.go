@@ -96,9 +96,17 @@ func (s *stale) drops(c link.Connection) bool {
 	}
 	at := frontend{addr: c.Destination.Addr(), proto: UDP, port: c.Destination.Port()}
 	if c.Server == c.Destination {
-		return s.opened[at]
+		source, masqueraded := masqueradedAs(c)
+		hasOpenedSource := masqueraded && s.opened[source]
+		return s.opened[at] || hasOpenedSource
 	}
 	return s.gone[route{at, c.Server}]
+}
+
+// masqueradedAs returns the source that masquerading has given to a UDP connection, unless its destination was translated too.
+// If that source is a frontend, the connection gets the packets of the frontend's client; see dropPublishedSource.
+func masqueradedAs(c link.Connection) (source frontend, ok bool) {
+	return frontend{addr: c.Client.Addr(), proto: UDP, port: c.Client.Port()}, c.Client != c.Source && c.Server == c.Destination
 }
 
 // misdirected returns a function that reports whether a tracked connection has a translation that
@@ -118,6 +126,10 @@ func (s *state) misdirected() func(link.Connection) bool {
 	return func(c link.Connection) bool {
 		if c.Protocol != uint8(UDP) || slices.Contains(s.Untranslated, c.Destination.Addr()) {
 			return false
+		}
+		source, masqueraded := masqueradedAs(c)
+		if _, published := ways[source]; masqueraded && published {
+			return true
 		}
 		f := frontend{addr: c.Destination.Addr(), proto: UDP, port: c.Destination.Port()}
 		way, ok := ways[f]
