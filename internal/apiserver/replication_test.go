@@ -1,10 +1,13 @@
 package apiserver_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
+	admissionv1 "k8s.io/api/admission/v1"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
@@ -128,4 +131,22 @@ func TestLostWebhookBlocksNoFailover(t *testing.T) {
 	if err := noded.ReportNode(t.Context(), node); !errors.Is(err, apierr.ErrInternal) {
 		t.Errorf("the report of a ready node: %v, want the webhook's failure", err)
 	}
+}
+
+func TestHangingWebhookLetsANodeReturn(t *testing.T) {
+	h := withHooks(t)
+	node := h.must(h.create("nodes", "", "{metadata: {name: lost}}")).(*corev1.Node).DeepCopy()
+	node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionUnknown}}
+	h.must(h.update("nodes", node.DeepCopy(), "status"))
+	h.answers["hangs"] = func(*admissionv1.AdmissionRequest) *admissionv1.AdmissionResponse {
+		<-t.Context().Done()
+		return &admissionv1.AdmissionResponse{}
+	}
+	h.install(validating, "hangs", everything, "timeoutSeconds: 30")
+
+	ctx, cancel := context.WithTimeout(t.Context(), 29*time.Second) // as a session's limit, it ends before the webhook's
+	defer cancel()
+	node.Status.Conditions[0].Status = corev1.ConditionTrue
+	err := h.api.As(api.User{Name: "system:node:lost", Groups: []string{"system:nodes"}}).ReportNode(ctx, node)
+	wants(t, err, nil, "")
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/expression"
+	own "github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/messages"
@@ -147,6 +148,9 @@ func (f *failure) Error() string {
 }
 func (f *failure) Unwrap() error { return f.cause }
 
+// returnTimeout limits a call about a node that returns, so that webhooks that hang leave time to store the node's report.
+const returnTimeout = 2 * time.Second
+
 // ask sends an AdmissionReview to a webhook. It returns a *failure if the call failed, and an API
 // error if the webhook denied the request.
 func (p *Plugins) ask(ctx context.Context, h *hook, r *request, v view, mutating bool) (*admission.AdmissionResponse, error) {
@@ -155,7 +159,11 @@ func (p *Plugins) ask(ctx context.Context, h *hook, r *request, v view, mutating
 		return nil, &failure{h.name, fmt.Errorf("could not create admission objects: %w", err)}
 	}
 	var answer admission.AdmissionReview
-	if err := p.client.Call(ctx, h.server, h.timeout, review, &answer); err != nil {
+	timeout := h.timeout
+	if own.NodeReturns(r.Request) {
+		timeout = min(timeout, returnTimeout)
+	}
+	if err := p.client.Call(ctx, h.server, timeout, review, &answer); err != nil {
 		return nil, &failure{h.name, fmt.Errorf("failed to call webhook: %w", err)}
 	}
 	if err := verify(review, &answer, mutating); err != nil {
