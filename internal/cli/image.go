@@ -156,7 +156,11 @@ func (c *imageCommands) pull() *cobra.Command {
 					return err
 				}
 				for _, i := range r.GetImages() {
-					fmt.Fprintf(c.Out, "pulled %s (%s) on %s\n", image, shortID(i.GetId()), i.GetNode())
+					outcome := "pulled"
+					if i.GetImported() {
+						outcome = "kept the imported"
+					}
+					fmt.Fprintf(c.Out, "%s %s (%s) on %s\n", outcome, image, shortID(i.GetId()), i.GetNode())
 				}
 				c.warnAll(r.GetWarnings())
 			}

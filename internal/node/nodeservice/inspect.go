@@ -21,7 +21,14 @@ const progressEvery = 500 * time.Millisecond
 // InspectImage implements internalv1.NodeServer.
 func (s Images) InspectImage(r *internalv1.NodeInspectImageRequest, stream internalv1.Node_InspectImageServer) error {
 	ref := r.GetReference()
-	if r.GetPull() != wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED {
+	onlyLooks := r.GetPull() == wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED
+	if onlyLooks && s.Store.Awaits(ref) && !r.GetValidateOnly() { // the name may still lead to an image that was pulled before the import
+		if _, err := s.Store.FetchImport(stream.Context(), ref, false); err != nil {
+			s.Log.Warn("fetch imported image failed", "image", ref, "err", err)
+		}
+		s.Changed.Send()
+	}
+	if !onlyLooks {
 		logins, err := parseLogins(r.GetDockerConfigs())
 		if err != nil {
 			return err
@@ -84,9 +91,6 @@ func (s Images) obtain(ctx context.Context, r *internalv1.NodeInspectImageReques
 		if img, ok := s.Store.Lookup(ref); ok && s.Store.Permits(img, logins...) {
 			return img, nil
 		}
-	}
-	if img, ok := s.Store.Imported(ref); ok {
-		return img, nil
 	}
 	defer s.Changed.Send()
 	return s.Store.Pull(ctx, ref, logins...)

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
@@ -250,8 +249,13 @@ func TestPullTakesNoImportedName(t *testing.T) {
 	spec := two()
 	spec.Env = []string{"FROM=registry"}
 	b.push(t, "app:1", spec)
-	_, err := b.Pull(t.Context(), name)
-	failsWith(t, err, apierr.ErrConflict, "wherry image remove")
+	other, _ := b.neighbor(t)
+	other.SetImports(b.listed())
+	for node, s := range map[string]*Store{"with the import": b.Store, "that awaits the import": other.Store} {
+		if got := must(s.Pull(t.Context(), name))(t); got.ID != own.ID {
+			t.Errorf("a pull on the node %s returns %s, want the imported image %s", node, got.ID, own.ID)
+		}
+	}
 
 	// A pull that began before the import ends after it.
 	all := maps.Clone(b.catalog.snapshot())

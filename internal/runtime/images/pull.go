@@ -34,11 +34,6 @@ func (p *puller) pull(ctx context.Context, ref string, creds []Auth) (Image, err
 	if err != nil {
 		return Image{}, err
 	}
-	// Any tenant can make the node pull a name, perhaps from a registry of its own. Other namespaces' pods would then run that image.
-	if name.Digest == "" && p.catalog.snapshot().importedAs(name.tagged()) != nil {
-		return Image{}, apierr.New(apierr.ErrConflict, "%s is an imported image: import a newer one or, to pull the name, first "+
-			"remove it with `wherry image remove`", name)
-	}
 	f, err := p.flights.join(ctx, name, creds, func(ctx context.Context, f *flight) (Image, error) {
 		return p.run(ctx, f, name, creds)
 	})

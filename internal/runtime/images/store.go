@@ -161,9 +161,22 @@ func (s *Store) Remembered(template string) (Image, bool) {
 // not transfer blobs that are already present. It tries the registry's mirrors and then the registry;
 // at each, the logins that belong to it: creds, the node's, the cluster's, then none. Concurrent calls
 // for the same image share one pull, which continues as long as it makes progress and a caller waits.
-// Pull refuses the tag of an imported image with ErrConflict.
+//
+// For an imported name, Pull returns the imported image, unless no node can provide it. Any tenant can make the node pull a name,
+// perhaps from a registry of its own, and other namespaces' pods would then run that image.
 func (s *Store) Pull(ctx context.Context, ref string, creds ...Auth) (Image, error) {
-	return s.puller.pull(ctx, ref, creds)
+	var fetchErr error
+	if s.Awaits(ref) {
+		_, fetchErr = s.FetchImport(ctx, ref, false)
+	}
+	if img, ok := s.Imported(ref); ok {
+		return img, nil
+	}
+	img, err := s.puller.pull(ctx, ref, creds)
+	if err != nil && fetchErr != nil {
+		err = fmt.Errorf("%w; before, %s", err, fetchErr.Error())
+	}
+	return img, err
 }
 
 // Progress returns how many bytes of the layers of an image that is being pulled are on the node, and
