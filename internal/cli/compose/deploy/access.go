@@ -153,15 +153,15 @@ func (p *accessPlan) allAccess(pending []need) ([]access, error) {
 func (p *accessPlan) inheritedData() []access {
 	last := p.record.Last.Directory
 	now := p.options.Origin.Directory
-	mountsExistingClaim := slices.ContainsFunc(p.services.mounts(), func(m mount) bool { return p.claims[m.Claim] != nil })
 	var text string
 	switch {
 	case last == now:
 		return nil
 	case last != "":
 		text = fmt.Sprintf("the data of the project %s that was last started from %q, for the files in %q", p.Name, last, now)
-	case mountsExistingClaim || len(p.workloads) > 0: // as after applying the output of convert, which has no record
-		text = fmt.Sprintf("the existing data of the project %s, which no `up` has recorded, for the files in %q", p.Name, now)
+	case len(p.claims) > 0 || len(p.workloads) > 0:
+		// The output of convert has no record. Claims that the file does not mount count too, since no later command asks.
+		text = fmt.Sprintf("the existing data that the project %s can mount, which no `up` has recorded, for the files in %q", p.Name, now)
 	default:
 		return nil
 	}

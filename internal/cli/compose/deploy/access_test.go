@@ -117,15 +117,13 @@ func TestProjectWithoutARecordNeedsConsent(t *testing.T) {
 		w := newFixture(t)
 		w.decline()
 		w.up(database("data:/data"), UpOptions{})
-		file := "services: {other: {image: app}}"
 		if onlyClaims {
 			w.must(w.project().Down(t.Context(), DownOptions{}))
-			file = database("data:/data")
 		}
 		w.must(w.Kube.CoreV1().ConfigMaps(w.Namespace).Delete(t.Context(), projects.RecordName, metav1.DeleteOptions{}))
 		w.dir = t.TempDir()
-		w.refused(w.tryUp(file, UpOptions{}), "the answer was not yes")
-		w.printed("the existing data of the project shop")
+		w.refused(w.tryUp("services: {other: {image: app}}", UpOptions{}), "the answer was not yes")
+		w.printed("the existing data that the project shop can mount")
 	}
 }
 
