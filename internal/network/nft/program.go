@@ -199,14 +199,15 @@ func (s translated) compile(p *program) {
 	p.maskNotZero(ctStatusDNAT)
 }
 
-func (s onlyMasqueraded) compile(p *program) {
+// ctOriginal is the kernel's IP_CT_DIR_ORIGINAL.
+const ctOriginal = 0
+
+func (s masqueraded) compile(p *program) {
+	p.add(&expr.Ct{Key: expr.CtKeySTATUS, Register: register(0)})
+	p.maskNotZero(ctStatusSNAT)
 	p.add(
-		&expr.Ct{Key: expr.CtKeySTATUS, Register: register(0)},
-		&expr.Bitwise{
-			SourceRegister: register(0), DestRegister: register(0), Len: 4,
-			Mask: binary.NativeEndian.AppendUint32(nil, ctStatusSNAT|ctStatusDNAT), Xor: make([]byte, 4),
-		},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: register(0), Data: binary.NativeEndian.AppendUint32(nil, ctStatusSNAT)},
+		&expr.Ct{Key: expr.CtKeyDIRECTION, Register: register(0)},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: register(0), Data: []byte{ctOriginal}},
 	)
 }
 

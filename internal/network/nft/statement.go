@@ -146,8 +146,8 @@ func SourceElsewhere() Statement { return sourceElsewhere{} }
 // Translated matches packets of connections whose destination was translated.
 func Translated() Statement { return translated{} }
 
-// OnlyMasqueraded matches packets of connections whose source was translated, but not their destination.
-func OnlyMasqueraded() Statement { return onlyMasqueraded{} }
+// Masqueraded matches the client's packets of connections whose source was translated.
+func Masqueraded() Statement { return masqueraded{} }
 
 // OriginallyOutside matches packets of connections whose first packet, before its destination was
 // translated, was not sent to the prefix.
@@ -222,7 +222,7 @@ type (
 	icmpType        struct{ first, last uint8 }
 	sourceElsewhere struct{}
 	translated      struct{}
-	onlyMasqueraded struct{}
+	masqueraded     struct{}
 	established     struct{}
 	hasMark         struct{ bits uint32 }
 	addMark         struct{ bits uint32 }
@@ -282,7 +282,7 @@ func (s fromLocal) text() string       { return "fib saddr type local" }
 func (s icmpType) text() string        { return fmt.Sprintf("icmp type %d-%d", s.first, s.last) }
 func (s sourceElsewhere) text() string { return "fib saddr . iif oif 0" }
 func (s translated) text() string      { return "ct status dnat" }
-func (s onlyMasqueraded) text() string { return "ct status & (snat | dnat) == snat" }
+func (s masqueraded) text() string     { return "ct status snat ct direction original" }
 func (s established) text() string     { return "ct state established,related" }
 func (s hasMark) text() string         { return fmt.Sprintf("meta mark & 0x%x != 0", s.bits) }
 func (s addMark) text() string         { return fmt.Sprintf("meta mark set meta mark | 0x%x", s.bits) }

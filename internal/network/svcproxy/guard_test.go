@@ -86,17 +86,23 @@ func TestHostKeepsItsPorts(t *testing.T) {
 // TestPodGetsNoNodePortAsItsSource: masquerading chooses a given port for one connection in 64,000. The test's rule makes that
 // choice for every connection.
 func TestPodGetsNoNodePortAsItsSource(t *testing.T) {
-	t.Run("the Service is first", func(t *testing.T) { testSourcePort(t, 30080, true) })
-	t.Run("the pod is first", func(t *testing.T) { testSourcePort(t, 0, true) })
-	t.Run("the pod is older than the rules", func(t *testing.T) { testSourcePort(t, 0, false) })
+	const client = "10.0.0.9:5555"
+	t.Run("the Service is first", func(t *testing.T) { testSourcePort(t, client, 30080, true) })
+	t.Run("the pod is first", func(t *testing.T) { testSourcePort(t, client, 0, true) })
+	t.Run("the pod is older than the rules", func(t *testing.T) { testSourcePort(t, client, 0, false) })
+	t.Run("through a Service", func(t *testing.T) { testSourcePort(t, "10.96.1.2:80", 30080, true) })
+	t.Run("through a Service, and first", func(t *testing.T) { testSourcePort(t, "10.96.1.2:80", 0, true) })
 }
 
-// testSourcePort lets a pod send while a Service has the node port early, or while there are no rules. Then the Service gets 30080.
-func testSourcePort(t *testing.T, early uint16, hasRules bool) {
+// testSourcePort lets a pod send to target while a Service has the node port early, or while there are no rules. Then the Service
+// gets the node port 30080.
+func testSourcePort(t *testing.T, target string, early uint16, hasRules bool) {
 	r := newRack(t, network.EncapAuto)
 	a, spy := r.pod(0, "a"), r.pod(0, "spy")
+	device := Service{Name: "lan/device", ClusterIPs: []netip.Addr{addr("10.96.1.2")},
+		Ports: []Port{{Protocol: UDP, Port: 80, Endpoints: []netip.AddrPort{endpoint("10.0.0.9:5555")}}}}
 	publish := func(nodePort uint16) {
-		r.apply(0, []Service{{Name: "bank/s", ClusterIPs: []netip.Addr{addr("10.96.1.1")},
+		r.apply(0, []Service{device, {Name: "bank/s", ClusterIPs: []netip.Addr{addr("10.96.1.1")},
 			Ports: []Port{{Protocol: UDP, Port: 80, NodePort: nodePort, Endpoints: []netip.AddrPort{at(a)}}}}})
 	}
 	if hasRules {
@@ -119,7 +125,7 @@ func testSourcePort(t *testing.T, early uint16, hasRules bool) {
 		t.Cleanup(func() { c.Close() })
 		return c
 	}
-	send(spy.NetNS, 0, "10.0.0.9:5555")
+	send(spy.NetNS, 0, target)
 	r.answers(spy.NetNS, "udp4", at(a).String(), "a "+spy.Addresses[0].String()) // the node has now handled the first datagram
 	publish(30080)
 	client := send(r.outside, 5555, "10.0.0.1:30080")

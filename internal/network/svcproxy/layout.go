@@ -121,7 +121,7 @@ func dropUntranslated(cfg *Config) []nft.Rule {
 // does not store the connection. The packets of that Service's client would otherwise count as answers, and go to the pod.
 func dropPublishedSource() []nft.Rule {
 	return []nft.Rule{{
-		nft.Is(nft.L4Proto, nft.Proto(uint8(UDP))), nft.OnlyMasqueraded(),
+		nft.Is(nft.L4Proto, nft.Proto(uint8(UDP))), nft.Masqueraded(),
 		nft.In(setPublishedUDP, nft.Fields(nft.SourceAddr, nft.L4Proto, nft.SourcePort)...), nft.Do(nft.Verdict{Action: nft.Drop}),
 	}}
 }

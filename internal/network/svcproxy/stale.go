@@ -94,19 +94,20 @@ func (s *stale) drops(c link.Connection) bool {
 	if c.Protocol != uint8(UDP) {
 		return false
 	}
+	if source, masqueraded := masqueradedAs(c); masqueraded && s.opened[source] {
+		return true
+	}
 	at := frontend{addr: c.Destination.Addr(), proto: UDP, port: c.Destination.Port()}
 	if c.Server == c.Destination {
-		source, masqueraded := masqueradedAs(c)
-		hasOpenedSource := masqueraded && s.opened[source]
-		return s.opened[at] || hasOpenedSource
+		return s.opened[at]
 	}
 	return s.gone[route{at, c.Server}]
 }
 
-// masqueradedAs returns the source that masquerading has given to a UDP connection, unless its destination was translated too.
+// masqueradedAs returns the source that masquerading has given to a UDP connection.
 // If that source is a frontend, the connection gets the packets of the frontend's client; see dropPublishedSource.
 func masqueradedAs(c link.Connection) (source frontend, ok bool) {
-	return frontend{addr: c.Client.Addr(), proto: UDP, port: c.Client.Port()}, c.Client != c.Source && c.Server == c.Destination
+	return frontend{addr: c.Client.Addr(), proto: UDP, port: c.Client.Port()}, c.Client != c.Source
 }
 
 // misdirected returns a function that reports whether a tracked connection has a translation that
