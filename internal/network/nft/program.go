@@ -188,7 +188,7 @@ func (s sourceElsewhere) compile(p *program) {
 	)
 }
 
-// ctStatusDNAT is IPS_DST_NAT of the kernel's nf_conntrack_common.h.
+// ctStatusSNAT and ctStatusDNAT are IPS_SRC_NAT and IPS_DST_NAT of the kernel's nf_conntrack_common.h.
 const (
 	ctStatusSNAT = 1 << 4
 	ctStatusDNAT = 1 << 5
