@@ -92,7 +92,8 @@ type Config struct {
 	CA func(*store.Snapshot) (string, error)
 	// Rewound returns the revision of the latest restore, recovery or takeover: cluster.Rewound.
 	Rewound func(*store.Snapshot) uint64
-	// Lineage returns the key that signs the stamps of volumes, and the state's past. Without it, volumes get no stamps.
+	// Lineage returns the key that signs the stamps of volumes, and the state's past. Without it, volumes get no stamps, and the hashes
+	// of workloads' configurations have no key.
 	Lineage volumestamp.Lineage
 	// Schemas returns an OpenAPI v3 document by its path, such as apis/apps/v1.
 	Schemas func(path string) ([]byte, error)
@@ -109,6 +110,15 @@ type Config struct {
 	// Host is the name of this member in Events.
 	Host string
 	Log  *slog.Logger
+}
+
+// clusterKey returns the key of Lineage, or nil without Lineage.
+func (cfg Config) clusterKey(s *store.Snapshot) ([]byte, error) {
+	if cfg.Lineage == nil {
+		return nil, nil
+	}
+	lineage, err := cfg.Lineage(s)
+	return lineage.Key, err
 }
 
 // All returns new control loops, as parts that run only on the leader. Start
@@ -183,7 +193,9 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 		{statefulset.Identity, func(w writer, r recorder) { add(statefulset.New(w, r)) }},
 		{autorollback.Identity, func(w writer, r recorder) { add(autorollback.New(w.KeepOwners(), r, cfg.Rewound)) }},
 		{hpa.Identity, func(w writer, r recorder) { add(hpa.New(w, cfg.Metrics, r)) }},
-		{configrollout.Identity, func(w writer, r recorder) { add(configrollout.New(w.KeepOwners(), r, configrollout.Settle)...) }},
+		{configrollout.Identity, func(w writer, r recorder) {
+			add(configrollout.New(w.KeepOwners(), r, cfg.clusterKey, configrollout.Settle)...)
+		}},
 		{volume.Identity, func(w writer, r recorder) { add(volume.New(cfg.Source, w, w.KeepOwners(), r, cfg.Rewound)) }},
 		{replica.Identity, func(w writer, r recorder) { add(replica.New(w, r, cfg.Nodes)...) }},
 		{volume.EphemeralIdentity, func(w writer, r recorder) { add(volume.Ephemeral(w, r)) }},

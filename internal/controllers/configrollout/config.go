@@ -2,6 +2,7 @@ package configrollout
 
 import (
 	"cmp"
+	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -51,9 +52,18 @@ func (c config) changedSince(value string) bool {
 	return names == c.names && contents != c.contents
 }
 
-func configOf(s *store.Snapshot, namespace string, list []podspec.ConfigSource) (config, error) {
-	names := sha256.New()
-	contents := sha256.New()
+// hashKey derives the key of a namespace's hashes from the cluster's key. Users who may not read Secrets can read the annotation, and
+// could test guesses against a hash that has no key, or against a hash that they can have computed in a namespace of their own.
+func hashKey(clusterKey []byte, namespace string) []byte {
+	mac := hmac.New(sha256.New, clusterKey)
+	fmt.Fprintf(mac, "%s %s", podspec.ConfigHash, namespace)
+	return mac.Sum(nil)
+}
+
+func configOf(s *store.Snapshot, clusterKey []byte, namespace string, list []podspec.ConfigSource) (config, error) {
+	key := hashKey(clusterKey, namespace)
+	names := hmac.New(sha256.New, key) // with the key too, so that the annotation of another cluster restarts no pods
+	contents := hmac.New(sha256.New, key)
 	for _, r := range list {
 		fmt.Fprintf(names, "%s/%s\n", r.Resource, r.Name)
 		o, err := store.Get[api.Object](s, api.Key{Resource: r.Resource, Namespace: namespace, Name: r.Name})

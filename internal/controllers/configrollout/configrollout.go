@@ -37,20 +37,24 @@ func kinds() []kind {
 	}
 }
 
+// ClusterKey returns a secret that no user can read, and that never changes.
+type ClusterKey func(*store.Snapshot) ([]byte, error)
+
 type controller struct {
 	kind
-	write  reconcile.Writer
-	events reconcile.Recorder
-	paces  paces // used by the single worker only
+	write      reconcile.Writer
+	events     reconcile.Recorder
+	clusterKey ClusterKey
+	paces      paces // used by the single worker only
 }
 
 // New returns a controller for each kind of workload. w must not take ownership of the fields that it
 // changes, because users apply the same templates. A restart is delayed by settle, which is usually
 // Settle.
-func New(w reconcile.Writer, events reconcile.Recorder, settle time.Duration) []reconcile.Controller {
+func New(w reconcile.Writer, events reconcile.Recorder, clusterKey ClusterKey, settle time.Duration) []reconcile.Controller {
 	var out []reconcile.Controller
 	for _, k := range kinds() {
-		c := &controller{k, w, events, paces{settle, map[reconcile.Key]pace{}}}
+		c := &controller{k, w, events, clusterKey, paces{settle, map[reconcile.Key]pace{}}}
 		out = append(out, reconcile.Controller{
 			Name: Identity.Name + " of " + k.resource, Reconcile: c.reconcile,
 			Inputs: []reconcile.Input{{Resource: k.resource}, {Resource: "configmaps", Keys: c.users},
@@ -84,7 +88,11 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	if !selected.enabled() || o.GetDeletionTimestamp() != nil {
 		return 0, nil
 	}
-	now, err := configOf(s, key.Namespace, selected.sources(s))
+	clusterKey, err := c.clusterKey(s)
+	if err != nil {
+		return 0, err
+	}
+	now, err := configOf(s, clusterKey, key.Namespace, selected.sources(s))
 	if err != nil || now.missing {
 		return 0, err // pods that wait for the object read it when they start
 	}

@@ -67,7 +67,7 @@ func TestRolloutOnConfig(t *testing.T) {
 	secret := func(text string) func() { return func() { put(&corev1.Secret{}, text) } }
 	var reported events
 	user := configrollout.Identity.User
-	controllers := configrollout.New(server.As(user).KeepOwners(), &reported, 0)
+	controllers := configrollout.New(server.As(user).KeepOwners(), &reported, fixedKey("key"), 0)
 	workloads := []func() api.Object{
 		func() api.Object { return &appsv1.Deployment{} },
 		func() api.Object { return &appsv1.StatefulSet{} },
@@ -159,5 +159,58 @@ func TestRolloutOnConfig(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func fixedKey(key string) configrollout.ClusterKey {
+	return func(*store.Snapshot) ([]byte, error) { return []byte(key), nil }
+}
+
+// TestHashAllowsNoGuessing hashes the same Secret in two namespaces, and under two keys. A user with `view` reads the hash, and must not
+// be able to compute it from a guess.
+func TestHashAllowsNoGuessing(t *testing.T) {
+	codec := api.NewCodec(catalog.New(kinds.Table()), 1<<20)
+	st := store.NewLocal(codec)
+	server := testcluster.New(t, apiserver.Config{Store: st, Codec: codec, Roles: reconcile.Roles(configrollout.Identity)})
+	create := func(obj api.Object, namespace, text string) {
+		t.Helper()
+		if err := yaml.UnmarshalStrict([]byte(text), obj); err != nil {
+			t.Fatal(err)
+		}
+		obj.SetNamespace(namespace)
+		if _, err := server.As(testcluster.Admin).Create(t.Context(), obj); err != nil {
+			t.Fatal(err)
+		}
+	}
+	create(&corev1.Namespace{}, "", `{metadata: {name: guesser}}`)
+	for _, namespace := range []string{"default", "guesser"} {
+		create(&corev1.ConfigMap{}, namespace, `{metadata: {name: conf}}`)
+		create(&corev1.Secret{}, namespace, `{metadata: {name: key}, stringData: {password: hunter2}}`)
+		create(&appsv1.Deployment{}, namespace,
+			`{metadata: {name: web, annotations: {wherry.dev/rollout-on-config: "true"}}, spec: `+spec+`}`)
+	}
+	var restarts events
+	hashOfContents := func(key, namespace string) string {
+		t.Helper()
+		c := configrollout.New(server.As(configrollout.Identity.User).KeepOwners(), &restarts, fixedKey(key), 0)[0]
+		if _, err := c.Reconcile(t.Context(), st.Mem().Snapshot(), reconcile.Key{Namespace: namespace, Name: "web"}); err != nil {
+			t.Fatal(err)
+		}
+		o, err := store.Get[api.Object](st.Mem().Snapshot(), api.Key{Resource: "deployments.apps", Namespace: namespace, Name: "web"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, contents, _ := strings.Cut(o.GetAnnotations()["wherry.dev/config-hash"], "-")
+		return contents
+	}
+	hash := hashOfContents("first", "default")
+	if hashOfContents("first", "guesser") == hash {
+		t.Errorf("another namespace gets the same hash %q", hash)
+	}
+	if hashOfContents("second", "default") == hash {
+		t.Errorf("another cluster gets the same hash %q", hash)
+	}
+	if restarts != 0 {
+		t.Errorf("got %d restarts for an unchanged Secret, want none", restarts)
 	}
 }

@@ -61,7 +61,7 @@ func TestAnnotationsOfReloader(t *testing.T) {
 				check(admin.Create(t.Context(), obj))
 			}
 			var restarts events
-			c := configrollout.New(server.As(configrollout.Identity.User).KeepOwners(), &restarts, 0)[0]
+			c := configrollout.New(server.As(configrollout.Identity.User).KeepOwners(), &restarts, fixedKey("key"), 0)[0]
 			check(c.Reconcile(t.Context(), st.Mem().Snapshot(), reconcile.Key{Namespace: "default", Name: "web"}))
 			var got []string
 			for _, obj := range configs("new") {
