@@ -5,6 +5,8 @@ package projects
 const (
 	// ProjectLabel names the Compose project to which a namespace or an object belongs.
 	ProjectLabel = "compose.wherry.dev/project"
+	// ContentLabel identifies the purpose and the contents of a service's Secret, whose name is random.
+	ContentLabel = "compose.wherry.dev/content"
 	// ServiceLabel names the workload of a Compose service, on its pods and on the objects that belong to it.
 	ServiceLabel = "compose.wherry.dev/service"
 	// SourceAnnotation names the volume or path of a Compose file for which a claim was created.

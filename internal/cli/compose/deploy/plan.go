@@ -68,7 +68,7 @@ type plan struct {
 func connectParts(r *request, site *sitePlan) *plan {
 	p := &plan{request: r, found: &findings{}, site: site}
 	logins := r.loginsOf(r.state)
-	p.services = &servicePlan{request: r, site: site}
+	p.services = &servicePlan{request: r, site: site, salt: rand.Text()}
 	p.images = &imagePlan{request: r, site: site, services: p.services, logins: logins, present: map[string]translate.Image{}}
 	p.backups = &backupPlan{request: r, found: p.found, site: site, services: p.services, paths: map[string]coverage{}}
 	p.changes = &objectPlan{request: r, found: p.found, services: p.services, logins: logins, creation: rand.Text()}

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/traefik"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
@@ -15,6 +16,8 @@ type servicePlan struct {
 	site *sitePlan
 
 	offers []traefik.Offer
+	// salt is the same for all translations of the plan, so that they give a new Secret the same name.
+	salt string
 	// result has the selected services, and full all services.
 	result, full *translate.Result
 	// existing has the selected workloads that NoRecreate leaves as they are. They are not in result.
@@ -34,6 +37,8 @@ func (p *servicePlan) translate(images map[string]translate.Image, backedUp []st
 	opts.Draft = draft
 	opts.Choices = p.record.Choices
 	opts.BackedUp = backedUp
+	opts.SecretNames = p.secretNames()
+	opts.Salt = p.salt
 	for _, name := range slices.Sorted(maps.Keys(p.claims)) {
 		opts.Claims = append(opts.Claims, *p.claims[name])
 	}
@@ -52,6 +57,23 @@ func (p *servicePlan) translate(images map[string]translate.Image, backedUp []st
 	if p.options.NoRecreate {
 		p.separateExisting()
 	}
+}
+
+// secretNames returns the names of the project's Secrets by their projects.ContentLabel. After a rollback, two Secrets can have the same
+// label. The Secret that a workload reads then counts, so that the workload keeps its pods.
+func (p *servicePlan) secretNames() map[string]string {
+	names := map[string]string{}
+	for key, o := range p.objects {
+		content := o.GetLabels()[projects.ContentLabel]
+		if key.kind != secretKind || content == "" || !wasCreatedByUp(o) {
+			continue
+		}
+		inUse := slices.ContainsFunc(p.workloads, func(w *workload) bool { return readsSecret(&w.template.Spec, key.name) })
+		if inUse || names[content] == "" {
+			names[content] = key.name
+		}
+	}
+	return names
 }
 
 // separateExisting takes the services that exist out of the result, so that their objects and their recorded mounts stay.

@@ -43,6 +43,23 @@ func TestUpWritesOnlyWhatHasChanged(t *testing.T) {
 	w.inSequence(w.up(shop, UpOptions{}), "patch services/shop/db")
 }
 
+// A user with `view` reads the name of a Secret in the pod, and must not be able to compute that name from a guess.
+func TestNamesOfSecretsAllowNoGuessing(t *testing.T) {
+	t.Parallel()
+	secretOfWeb := func() string {
+		w := newFixture(t)
+		w.up(shop, UpOptions{})
+		paths := w.paths("secrets/shop/web-env")
+		if len(paths) != 1 {
+			t.Fatalf("web has the Secrets %q, want one", paths)
+		}
+		return paths[0]
+	}
+	if first := secretOfWeb(); secretOfWeb() == first {
+		t.Errorf("the same contents give the name %s in two clusters", first)
+	}
+}
+
 func TestFailedDependency(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)

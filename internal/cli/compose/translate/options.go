@@ -34,6 +34,11 @@ type Options struct {
 
 	// Claims has the claims that exist in the namespace. Each keeps its name and its source, whatever else the file gains.
 	Claims []corev1.PersistentVolumeClaim
+	// SecretNames has the names of the Secrets that exist in the namespace, by their projects.ContentLabel. Each keeps its name.
+	SecretNames map[string]string
+	// Salt is a random text for the names of new Secrets. Without it, a name is a hash of the contents, against which everyone who can read
+	// the pods can test guesses.
+	Salt string
 	// Choices has Result.Choices of the last `up`.
 	Choices map[string]Choice
 	// Offers has the contents of the other projects' OfferSecret.

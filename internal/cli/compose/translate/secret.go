@@ -14,12 +14,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/names"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 )
 
-// addSecret gives the workload a Secret, and returns its name. The name has a hash of the data, so a change replaces the pod.
+// addSecret gives the workload a Secret, and returns its name. Other data get another name, so a change replaces the pod.
 func (p *pod) addSecret(purpose string, data map[string]string) string {
 	secret := &corev1.Secret{TypeMeta: core("Secret"), StringData: map[string]string{}, Data: map[string][]byte{}}
 	parts := []string{p.name}
@@ -31,7 +32,13 @@ func (p *pod) addSecret(purpose string, data map[string]string) string {
 			secret.Data[key] = []byte(data[key])
 		}
 	}
-	secret.ObjectMeta = p.objectMeta(names.Hashed(p.name+"-"+purpose, parts...))
+	stem := p.name + "-" + purpose
+	content := names.Hashed(stem, parts...)
+	secret.ObjectMeta = p.objectMeta(content)
+	if p.opts.Salt != "" {
+		secret.Name = cmp.Or(p.opts.SecretNames[content], names.Hashed(stem, content, p.opts.Salt))
+		secret.Labels[projects.ContentLabel] = content
+	}
 	if !slices.ContainsFunc(p.support, func(o Object) bool { return o.GetName() == secret.Name }) {
 		p.support = append(p.support, secret)
 	}
