@@ -310,6 +310,7 @@ func (p *Project) Convert(ctx context.Context, file *project.Project, o UpOption
 	if err != nil {
 		return nil, err
 	}
+	pl.services.salt = "" // the same file must give the same manifests
 	if err := pl.access.allowReading(ctx, nil); err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -60,14 +61,16 @@ func (p *servicePlan) translate(images map[string]translate.Image, backedUp []st
 }
 
 // secretNames returns the names of the project's Secrets by their projects.ContentLabel. After a rollback, two Secrets can have the same
-// label. The Secret that a workload reads then counts, so that the workload keeps its pods.
+// label. The Secret that a workload reads then counts, so that the workload keeps its pods, and otherwise the first name.
 func (p *servicePlan) secretNames() map[string]string {
 	names := map[string]string{}
-	for key, o := range p.objects {
-		content := o.GetLabels()[projects.ContentLabel]
-		if key.kind != secretKind || content == "" || !wasCreatedByUp(o) {
+	byName := func(a, b key) int { return cmp.Compare(a.name, b.name) }
+	for _, key := range slices.SortedFunc(maps.Keys(p.objects), byName) {
+		o := p.objects[key]
+		if key.kind != secretKind || !p.scope.owns(o) || isCopy(o) {
 			continue
 		}
+		content := cmp.Or(o.GetLabels()[projects.ContentLabel], key.name) // in the output of Convert, the name identifies the contents
 		inUse := slices.ContainsFunc(p.workloads, func(w *workload) bool { return readsSecret(&w.template.Spec, key.name) })
 		if inUse || names[content] == "" {
 			names[content] = key.name

@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"context"
+	"encoding/json"
 	"io"
 	"os"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
@@ -57,6 +59,67 @@ func TestNamesOfSecretsAllowNoGuessing(t *testing.T) {
 	}
 	if first := secretOfWeb(); secretOfWeb() == first {
 		t.Errorf("the same contents give the name %s in two clusters", first)
+	}
+}
+
+// A rollback can bring back a Secret with the same contents as the current Secret.
+func TestUpKeepsTheSecretInUse(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.up(shop, UpOptions{})
+	inUse := w.paths("secrets/shop/web-env")
+	for _, name := range []string{"web-env-0", "web-env-zzzzzzzzzzzzzzzz"} {
+		twin := w.objects[inUse[0]].DeepCopy()
+		twin.SetName(name)
+		labels := twin.GetLabels()
+		labels[projects.CreatedLabel] = projects.CreatedValue(secretKind, name)
+		twin.SetLabels(labels)
+		w.store(twin)
+	}
+	w.up(shop, UpOptions{})
+	if got := w.paths("secrets/shop/web-env"); !slices.Equal(got, inUse) {
+		t.Errorf("web has the Secrets %q, want %q", got, inUse)
+	}
+}
+
+// convertedSecret returns the Secret of the service web in the output of Convert.
+func (w *fixture) convertedSecret() *corev1.Secret {
+	w.t.Helper()
+	result, err := w.project().Convert(w.t.Context(), w.load(shop), UpOptions{})
+	w.must(err)
+	for _, o := range result.Objects() {
+		if secret, ok := o.(*corev1.Secret); ok && strings.HasPrefix(secret.Name, "web-env") {
+			return secret
+		}
+	}
+	w.t.Fatal("the output has no Secret for web")
+	return nil
+}
+
+func TestConvertIsRepeatable(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	if diff := cmp.Diff(w.convertedSecret(), w.convertedSecret()); diff != "" {
+		t.Errorf("the second output differs:\n%s", diff)
+	}
+}
+
+// Up deletes only Secrets that it has written, so a converted Secret that it did not adopt would stay for ever.
+func TestUpAdoptsAConvertedSecret(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	secret := w.convertedSecret()
+	secret.Namespace = "shop"
+	manifest, err := json.Marshal(secret)
+	w.must(err)
+	w.put("{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {compose.wherry.dev/project: shop}}}")
+	w.put(string(manifest))
+
+	w.up(shop, UpOptions{})
+	w.up(strings.Replace(shop, "W: one", "W: two", 1), UpOptions{})
+
+	if got := w.paths("secrets/shop/web-env"); len(got) != 1 {
+		t.Errorf("web has the Secrets %q, want only the new Secret", got)
 	}
 }
 
