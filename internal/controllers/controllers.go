@@ -5,6 +5,7 @@ package controllers
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"net/netip"
 	"time"
@@ -118,6 +119,9 @@ func (cfg Config) clusterKey(s *store.Snapshot) ([]byte, error) {
 		return nil, nil
 	}
 	lineage, err := cfg.Lineage(s)
+	if err == nil && len(lineage.Key) == 0 {
+		err = errors.New("the state has no cluster key")
+	}
 	return lineage.Key, err
 }
 
