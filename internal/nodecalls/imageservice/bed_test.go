@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -36,8 +37,8 @@ type node struct {
 	internalv1.UnimplementedNodeServer
 	arch   string
 	logins []string
-	// inUse refuses removals, isolated cannot fetch from peers, and old knows no method.
-	inUse, isolated, old bool
+	// inUse refuses removals, isolated cannot fetch from peers, old knows no method, and broken cannot list its images.
+	inUse, isolated, old, broken bool
 	// wants replaces the layers for which the node asks.
 	wants []string
 	// inspection has the responses of InspectImage.
@@ -56,6 +57,9 @@ func (n *node) imageID() string {
 }
 
 func (n *node) ListImages(context.Context, *internalv1.NodeListImagesRequest) (*internalv1.NodeListImagesResponse, error) {
+	if n.broken {
+		return nil, apierr.Unavailable("%s", strings.Repeat("x", 2*maxWarning))
+	}
 	return &internalv1.NodeListImagesResponse{Images: []*wherryv1.NodeImage{{Node: "forged"}}}, nil
 }
 

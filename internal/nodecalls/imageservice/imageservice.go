@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/dispatch"
 	"github.com/wherry-project/wherry/internal/image/imports"
 	"github.com/wherry-project/wherry/internal/store"
@@ -53,6 +54,9 @@ type Images struct {
 // workTimeout bounds a call that transfers or reads whole images. The nodes give up earlier if nothing moves.
 const workTimeout = 6 * time.Hour
 
+// maxWarning limits the characters of a node's error in a warning.
+const maxWarning = 500
+
 func (g *Images) allowed(ctx context.Context, verb string) error {
 	u, err := g.Identify(ctx)
 	if err != nil {
@@ -65,6 +69,8 @@ func (g *Images) allowed(ctx context.Context, verb string) error {
 type nodeSet struct {
 	names []string
 	named bool // the client named the nodes, so each of them must answer
+	// partial says that the answers of the other nodes are useful if a node fails.
+	partial bool
 	// warnings names the nodes that were left out.
 	warnings []string
 }
@@ -120,6 +126,8 @@ func (n *nodeSet) settle(node string, err error) error {
 		n.leaveOut(node, "is not connected")
 	case errors.Is(err, apierr.ErrMethodNotAllowed):
 		n.leaveOut(node, "does not support this command: upgrade its noded")
+	case n.partial && err != nil:
+		n.leaveOut(node, "is left out: "+messages.Shorten(err.Error(), maxWarning))
 	default:
 		return err
 	}
@@ -158,6 +166,7 @@ func (g *Images) ListImages(ctx context.Context, r *wherryv1.ListImagesRequest) 
 	if err != nil {
 		return nil, err
 	}
+	nodes.partial = true
 	request := &internalv1.NodeListImagesRequest{}
 	answers, err := ask(ctx, g, nodes, internalv1.NodeClient.ListImages, request)
 	if err != nil {

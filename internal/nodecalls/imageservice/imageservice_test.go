@@ -1,6 +1,7 @@
 package imageservice
 
 import (
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -73,15 +74,17 @@ func TestWhichNodesAnswer(t *testing.T) {
 			warnings: []string{
 				"node lost is not connected",
 				"node away is not connected",
+				"node broken is left out: " + strings.Repeat("x", maxWarning),
 				"node old does not support this command: upgrade its noded",
 			},
 		},
 		{name: "a node that is named twice", asked: []string{"n2", "n2"}, answered: []string{"n2"}},
 		{name: "a named node without a session", asked: []string{"n1", "away"}, kind: apierr.ErrUnavailable},
 		{name: "a named node that is too old", asked: []string{"n1", "old"}, kind: apierr.ErrMethodNotAllowed},
+		{name: "a named node that fails", asked: []string{"n1", "broken"}, kind: apierr.ErrUnavailable},
 		{name: "an unknown node", asked: []string{"n1", "n9"}, kind: apierr.ErrNotFound},
 	}
-	c := newCluster(t, admin(), map[string]*node{"n1": {}, "n2": {}, "old": {old: true}})
+	c := newCluster(t, admin(), map[string]*node{"n1": {}, "n2": {}, "old": {old: true}, "broken": {broken: true}})
 	c.addNode("away", corev1.ConditionTrue)
 	c.addNode("lost", corev1.ConditionUnknown)
 	for _, tt := range cases {
