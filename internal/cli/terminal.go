@@ -9,10 +9,10 @@ import (
 )
 
 // printable replaces the control characters of a text, except line breaks and tabs. Texts of nodes and
-// extensions could otherwise send commands to the terminal.
+// extensions could otherwise send commands to the terminal, or reverse the direction of the rest of a line.
 func printable(text string) string {
 	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) && r != '\n' && r != '\t' {
+		if unicode.In(r, unicode.Cc, unicode.Bidi_Control) && r != '\n' && r != '\t' {
 			return unicode.ReplacementChar
 		}
 		return r

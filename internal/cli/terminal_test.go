@@ -9,11 +9,11 @@ import (
 )
 
 func TestNodesCannotControlTerminal(t *testing.T) {
-	const evil = "\x1b]52;c;x\a\r\u009b\x9b"
+	const evil = "\x1b]52;c;x\a\r\u009b\x9b\u202e"
 	var out strings.Builder
 	fmt.Fprint(printableWriter{&out}, evil)
 	err := printChecks(&out, []nodeCheck{{results: []netcheck.Result{{To: evil + "\nn2\tforged"}}}})
-	if got := out.String(); err != nil || strings.ContainsAny(got, "\x1b\a\r\u009b") || strings.Contains(got, "\x9b") ||
+	if got := out.String(); err != nil || strings.ContainsAny(got, "\x1b\a\r\u009b\u202e") || strings.Contains(got, "\x9b") ||
 		strings.Count(got, "\n") != 2 {
 		t.Errorf("%q, %v", got, err)
 	}
