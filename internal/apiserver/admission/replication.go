@@ -17,7 +17,7 @@ const ReplicaCalls = "system:replica-calls"
 const (
 	replicaController = "system:serviceaccount:kube-system:replica-controller"
 	nodeController    = "system:serviceaccount:kube-system:node-controller"
-	// member taints the node of a former voter after a takeover.
+	// member is controld itself, which labels the nodes of members, and taints the node of a former voter after a takeover.
 	member = "system:apiserver"
 )
 
