@@ -113,8 +113,17 @@ func discover(t *testing.T, config string) []string {
 	}
 	switch {
 	case strings.Contains(config, "role: endpoints"):
-		return query("endpoints/kubernetes", `{{range .subsets}}{{$port := (index .ports 0).port}}{{range .addresses}}`+
-			`{targets: ["{{.ip}}:{{$port}}"], labels: {__meta_kubernetes_service_name: kubernetes} }{{"\n"}}{{end}}{{end}}`)
+		// A new member becomes an endpoint after some seconds, and Prometheus gets its targets only once.
+		var members []string
+		harness.Eventually(t, func() error {
+			members = query("endpoints/kubernetes", `{{range .subsets}}{{$port := (index .ports 0).port}}{{range .addresses}}`+
+				`{targets: ["{{.ip}}:{{$port}}"], labels: {__meta_kubernetes_service_name: kubernetes} }{{"\n"}}{{end}}{{end}}`)
+			if len(members) != 3 {
+				return fmt.Errorf("the Service kubernetes has the endpoints %q, want 3", members)
+			}
+			return nil
+		})
+		return members
 	case strings.Contains(config, "role: node"):
 		return query("nodes", `{{range .items}}`+
 			`{targets: ["{{(index .status.addresses 0).address}}:{{.status.daemonEndpoints.kubeletEndpoint.Port}}"], `+
