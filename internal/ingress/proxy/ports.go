@@ -191,6 +191,8 @@ type byName[T any] map[string]*T
 
 func (m byName[T]) add(hostname string, v *T) { m[strings.TrimPrefix(hostname, "*")] = v }
 
+func (m byName[T]) get(hostname string) *T { return m[strings.TrimPrefix(hostname, "*")] }
+
 // each yields the entries that cover a name, the most specific first.
 func (m byName[T]) each(name string, yield func(*T) bool) {
 	for i := max(0, len(name)-routing.MaxName); i <= len(name); i++ {

@@ -27,6 +27,7 @@ type table struct {
 	endpoints map[destination]*endpoint // backends share them
 	ports     map[uint16]*port
 	routed    map[string]byName[host] // the hosts on all ports of each Gateway that also serves Ingresses, except AnyHost
+	protected map[tenant]byName[host] // the protected routes on the ports of those Gateways
 	gateways  map[routing.Source]bool
 	policies  map[*routing.BackendTLS]bool
 	metrics   map[routeLabels]*routeMetrics // routes with the same labels share them
@@ -67,6 +68,7 @@ func newTable(cfg routing.Config, old *table) *table {
 		endpoints: make(map[destination]*endpoint, len(old.endpoints)),
 		ports:     make(map[uint16]*port, len(cfg.Ports)),
 		routed:    map[string]byName[host]{},
+		protected: map[tenant]byName[host]{},
 		gateways:  map[routing.Source]bool{},
 		policies:  map[*routing.BackendTLS]bool{},
 		metrics:   make(map[routeLabels]*routeMetrics, len(old.metrics)),
@@ -128,9 +130,13 @@ func (t *table) addHosts(old *table) {
 			t.metrics[r.metrics.labels] = r.metrics
 		}
 		t.hosts[key] = h
-		if onListener {
-			at.hosts.add(name, h)
-			if routed := t.routed[at.gateway]; routed != nil && name != routing.AnyHost {
+		if !onListener {
+			continue
+		}
+		at.hosts.add(name, h)
+		if routed := t.routed[at.gateway]; routed != nil {
+			t.addProtected(h)
+			if name != routing.AnyHost {
 				routed.add(name, h)
 			}
 		}

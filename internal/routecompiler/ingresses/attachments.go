@@ -182,6 +182,7 @@ func (b *gatewayBuilder) addListenerRoute(r *route, shared *routing.Route) {
 			}
 			continue
 		}
+		b.warnOfHiddenProtection(r, p, candidates)
 		h := b.listeners[p.listener].host(p.host)
 		for _, c := range b.placed(r, p, candidates) {
 			h.candidates = append(h.candidates, c)

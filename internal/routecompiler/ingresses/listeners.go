@@ -31,9 +31,10 @@ type gatewayBuilder struct {
 	budget       *budget
 	problems     *problemLog
 
-	listeners   map[*gateways.Listener]*listener
-	blocks      map[string]int // the number of blocked hosts, by namespace; see maxBlocks
-	attachments []gateways.Attachment
+	listeners    map[*gateways.Listener]*listener
+	blocks       map[string]int // the number of blocked hosts, by namespace; see maxBlocks
+	attachments  []gateways.Attachment
+	ingressPaths map[*routing.Host]pathsByNamespace // filled on demand
 }
 
 // addGateways adds the Gateways and their routes to a Config that has the Ingresses.

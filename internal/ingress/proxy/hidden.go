@@ -1,0 +1,90 @@
+package proxy
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
+)
+
+// On a port that also serves Ingresses, a name goes either to the Ingresses or to a listener, and any namespace can change that choice
+// by claiming the name. The chosen side may then have only a wide rule for a request that the other side protects.
+var errHiddenProtection = errors.New("a more specific, protected route or Ingress of the namespace does not get this host")
+
+// tenant is a namespace on a Gateway.
+type tenant struct{ gateway, namespace string }
+
+// addProtected records the protected routes of a listener's host.
+func (t *table) addProtected(h *host) {
+	for _, r := range h.routes {
+		if !r.protects() {
+			continue
+		}
+		key := tenant{h.gateway, r.Source.Namespace}
+		if t.protected[key] == nil {
+			t.protected[key] = byName[host]{}
+		}
+		protected := t.protected[key].get(h.name)
+		if protected == nil {
+			protected = &host{name: h.name}
+			t.protected[key].add(h.name, protected)
+		}
+		protected.routes = append(protected.routes, r)
+	}
+}
+
+// hidesProtection reports whether the chosen route takes the request from a more specific route of its own namespace that has another protection.
+// The routes of other namespaces do not count, or they could close any host.
+func (s *selection) hidesProtection() bool {
+	r := s.route
+	if s.port == nil || !s.port.ServesIngresses() {
+		return false
+	}
+	if r.Backend == "" && len(r.Backends) == 0 { // a redirect reveals nothing
+		return false
+	}
+	var m meter
+	hides := func(other *route) bool {
+		protectsOtherwise := other.Source.Namespace == r.Source.Namespace && other.protects() && !r.protectsLike(other)
+		return protectsOtherwise && other.matchesAnyReading(s.req.path, &m) && other.outranks(r, &m)
+	}
+	for _, h := range s.hiddenHosts(r.Source.Namespace) {
+		if h != nil && slices.ContainsFunc(h.allRoutes(), hides) {
+			return true
+		}
+	}
+	return m.exhausted()
+}
+
+// hiddenHosts returns the hosts for the request's name from the side that did not get the name. Each may be nil.
+func (s *selection) hiddenHosts(namespace string) (hosts []*host) {
+	if s.listener != nil {
+		site := s.table.site(s.port.ClassPrefix, s.req.host)
+		return site[:]
+	}
+	s.table.protected[tenant{s.port.gateway, namespace}].each(s.req.host, func(h *host) bool {
+		hosts = append(hosts, h)
+		return true
+	})
+	return hosts
+}
+
+// outranks reports whether the route is more specific than another route for the same request: by its host, and then by its path.
+func (r *route) outranks(other *route, m *meter) bool {
+	switch {
+	case rankOf(r.host) != rankOf(other.host):
+		return rankOf(r.host) > rankOf(other.host)
+	case r.host != other.host:
+		return len(r.host) > len(other.host)
+	}
+	isDefaultBackend := other.Match == ""
+	return isDefaultBackend || !r.matches(other.path, m)
+}
+
+// matchesAnyReading reports whether a backend could take a path for one of the route's. It ignores the route's conditions.
+func (r *route) matchesAnyReading(path urlpath.Path, m *meter) bool {
+	beforeSemicolon, _, _ := strings.Cut(path.Decoded, ";")
+	matches := func(reading string) bool { return r.matches(reading, m) }
+	return matches(path.Decoded) || matches(beforeSemicolon) || slices.ContainsFunc(path.Readings, matches)
+}

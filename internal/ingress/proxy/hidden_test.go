@@ -1,0 +1,62 @@
+package proxy
+
+import (
+	"testing"
+
+	"github.com/wherry-project/wherry/internal/routing"
+)
+
+func TestChoiceOfASideHidesNoProtection(t *testing.T) {
+	b := newBed(t)
+	ingress := func(path string) *routing.Route {
+		return &routing.Route{Source: routing.Source{Namespace: "shop"}, Path: path, Match: routing.Prefix, Target: b.echo("ingress")}
+	}
+	route := func(path string) *routing.Route { return rule(path, b.echo("route")) }
+	private := func(r *routing.Route) *routing.Route {
+		r.Allow = networks("192.0.2.0/24")
+		return r
+	}
+	foreign := func(r *routing.Route) *routing.Route {
+		r.Source.Namespace = "other"
+		return r
+	}
+	p := b.plan()
+	p.port(1, "home", 80, "HTTP").Ingresses = true
+	p.port(2, "home", 443, "HTTPS").Ingresses = true
+	addIngresses := func(name string, routes ...*routing.Route) {
+		p.Hosts[name] = &routing.Host{Namespaces: []string{"*"}, Routes: routes}
+	}
+	addIngresses("", ingress("/"))
+
+	// Another namespace takes a name from a protected route, and shares it.
+	p.host(2, "", "*.routes.test", private(route("/")))
+	addIngresses("taken.routes.test")
+
+	// Another namespace takes a name from a protected Ingress.
+	addIngresses("*.ingresses.example", private(ingress("/")))
+	p.host(1, "", "*.example", route("/"))
+	p.host(1, "", "taken.ingresses.example", foreign(route("/unused")))
+	p.host(1, "", "own.ingresses.example", route("/"))
+
+	// A part of an application has moved to routes.
+	addIngresses("app.test", private(ingress("/both")), ingress("/admin/logo"), ingress("/"))
+	p.host(1, "", "app.test", private(route("/both")), private(route("/admin")), foreign(private(route("/shop"))), route("/api"))
+
+	p.apply()
+	b.client = b.clientAt(1, false, nil)
+	for target, want := range map[string]string{
+		"taken.routes.test/":       "503",
+		"free.ingresses.example/":  "403",
+		"taken.ingresses.example/": "503",
+		"own.ingresses.example/":   "route",
+		"app.test/admin":           "503",
+		"app.test/admin;x":         "503",
+		"app.test/admin%2Fusers":   "503",
+		"app.test/admin/logo":      "ingress",
+		"app.test/both":            "403",
+		"app.test/shop":            "ingress",
+		"app.test/api":             "ingress",
+	} {
+		equal(t, target, b.get("http://"+target).result(), want)
+	}
+}

@@ -1,0 +1,18 @@
+package ingresses
+
+import "testing"
+
+func TestProtectedRouteBehindAnIngressHasAProblem(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.apply(edge("{name: http, port: 80, protocol: HTTP, " + fromAll + "}"))
+	c.settings("{ingress-gateway: net/edge}")
+	c.ingress("a/www", "x/ web")
+	c.ingress("a/admin", "x/admin web", lan)
+	c.apply("HTTPRoute a/admin: annotations: {" + nginx + "allowlist-source-range: 10.0.0.0/8}, " + onEdge +
+		", hostnames: [x], rules: [{matches: [{path: {value: /admin}}], " + toWeb + "}]")
+	c.expectProblems(c.settle())
+	c.remove("a/admin")
+	c.expectProblems(c.settle(), `HTTPRoute a/admin: the protected path "x/admin" is not served`)
+	c.remove("a/www")
+	c.expectProblems(c.settle())
+}
