@@ -76,7 +76,8 @@ func (a *authResolver) addAuthService(in *ingress, r *routing.Route) int {
 		return 0
 	}
 	shared := svc.Namespace == in.Namespace || lists(items(svc.Annotations[shareAuth]), in.Namespace)
-	if !shared && !offeredToProject(a.objects, svc, in) && slices.ContainsFunc(a.objects.Policies(svc.Namespace), limitsIngress) {
+	consents := shared || offeredToProject(a.objects, svc, in)
+	if !consents && slices.ContainsFunc(a.objects.Policies(svc.Namespace), limitsIngress) {
 		r.Unavailable = "auth-url names the Service " + in.authService.String() + ", whose namespace has a NetworkPolicy"
 		if !in.isCanary {
 			a.problems.outage(in, reasonAuthServer, "%s, so %s; have that Service annotated with %s: %s",
@@ -84,15 +85,21 @@ func (a *authResolver) addAuthService(in *ingress, r *routing.Route) int {
 		}
 		return 0
 	}
-	if svc.Spec.ClusterIP == corev1.ClusterIPNone { // the name leads straight to the pods
-		a.connections.add(in, svc, corev1.ServicePort{Port: int32(in.authPort)})
-	} else if port, found := a.index.port(svc, networkingv1.ServiceBackendPort{Number: int32(in.authPort)}); found {
-		a.connections.add(in, svc, port)
+	if consents { // otherwise no policy is in the way, and Wherry must not write one for a stranger
+		a.addConnection(in, svc)
 	}
 	auth := *r.ExternalAuth
 	auth.Addresses = a.index.addresses(svc)
 	r.ExternalAuth = &auth
 	return len(auth.Addresses) * endpointSize
+}
+
+func (a *authResolver) addConnection(in *ingress, svc *corev1.Service) {
+	if svc.Spec.ClusterIP == corev1.ClusterIPNone { // the name leads straight to the pods
+		a.connections.add(in, svc, corev1.ServicePort{Port: int32(in.authPort)})
+	} else if port, found := a.index.port(svc, networkingv1.ServiceBackendPort{Number: int32(in.authPort)}); found {
+		a.connections.add(in, svc, port)
+	}
 }
 
 func limitsIngress(p *networkingv1.NetworkPolicy) bool {

@@ -57,6 +57,19 @@ func TestOnlyProjectsAskAProjectsAuthServer(t *testing.T) {
 	}
 }
 
+// The controller would write a policy for the connection. That policy would then be a reason to refuse the route, and so on.
+func TestAuthURLWithoutConsentCausesNoPolicy(t *testing.T) {
+	c := newCluster(t)
+	c.put("namespaces", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "b", Labels: map[string]string{projects.ProjectLabel: "b"}}})
+	c.service("b/sso", composeService)
+	c.ingress("a/x", "x/ web", "auth-url: http://sso.b.svc:9091/")
+	for _, to := range c.compile().Connections {
+		if to.ToProject {
+			t.Errorf("got a connection to %s/%s", to.Service.Namespace, to.Service.Name)
+		}
+	}
+}
+
 func TestBlockedIngressGivesOnlyItsReason(t *testing.T) {
 	c := newCluster(t)
 	c.ingress("a/x", "x/ missing", blocked+": no label defines sso")
