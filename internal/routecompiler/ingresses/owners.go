@@ -23,6 +23,8 @@ const (
 	minRecordEntry = 40
 	// maxGuests limits the namespaces with which a host is shared.
 	maxGuests = 64
+	// guestSize is what a guest of a host costs, apart from its name.
+	guestSize = 64
 )
 
 // The formats of the messages about hosts, which are both Warnings and Problems.
@@ -276,23 +278,39 @@ func (in *ingress) hostGuests() []string {
 
 // share admits other namespaces to the hosts that an Ingress names and that its namespace owns.
 func (o *hostOwners) share(in *ingress) {
+	guests := in.hostGuests()
+	if len(guests) == 0 {
+		return
+	}
+	size := 0
+	for _, guest := range guests {
+		size += len(guest) + guestSize
+	}
 	for _, name := range in.hosts {
 		h := o.hosts[name]
 		if h == nil || h.owner != in.Namespace {
 			continue
 		}
-		for _, guest := range in.hostGuests() {
-			switch {
-			case h.admits(guest):
-			case len(h.Namespaces) > maxGuests:
-				o.problems.add(in, reasonLimit, "host %s is not shared with %s: the limit is %d namespaces; share it with *",
-					name, guest, maxGuests)
-			case !o.budget.reserve(in.Namespace, len(guest)+16):
-				o.problems.add(in, reasonLimit, "host %s is not shared with %s: %s; remove some", name, guest, tooLarge)
-			default:
-				h.Namespaces = append(h.Namespaces, guest)
-			}
+		// Guests that the host has already count too: every Ingress that repeats them takes time.
+		if !o.budget.reserve(in.Namespace, size) {
+			o.problems.add(in, reasonLimit, "host %s is not shared: %s; remove some", name, tooLarge)
+			return
 		}
+		o.addGuests(in, h, guests)
+	}
+}
+
+func (o *hostOwners) addGuests(in *ingress, h *host, guests []string) {
+	for _, guest := range guests {
+		if h.admits(guest) {
+			continue
+		}
+		if len(h.Namespaces) > maxGuests {
+			o.problems.add(in, reasonLimit, "host %s is not shared with %s: the limit is %d namespaces; share it with *",
+				h.name, guest, maxGuests)
+			return
+		}
+		h.Namespaces = append(h.Namespaces, guest)
 	}
 }
 

@@ -1,7 +1,10 @@
 package ingresses
 
 import (
+	"fmt"
 	"maps"
+	"slices"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -147,5 +150,23 @@ func TestAdministratorMovesARetainedHostToARoute(t *testing.T) {
 	_, resolves := cfg.Names[shopHost]
 	if got := servers(cfg, shopHost); got != "80:net" || !resolves {
 		t.Errorf("after the edit, the host goes to %q and resolves: %t; want 80:net and true", got, resolves)
+	}
+}
+
+// Each guest of each host takes time in every compilation, even if another Ingress has listed the guest before.
+func TestRepeatedGuestsCountForTheLimit(t *testing.T) {
+	var parts, guests []string
+	for i := range 1000 {
+		parts = append(parts, fmt.Sprintf("tls - h%d", i))
+	}
+	for i := range maxGuests {
+		guests = append(guests, fmt.Sprint("g", i))
+	}
+	c := newCluster(t)
+	for i := range 10 {
+		c.ingress(fmt.Sprint("a/", i), append(parts, shareHosts+": "+strings.Join(guests, ","))...)
+	}
+	if !slices.ContainsFunc(c.compiler.Compile(c).Problems, func(p Problem) bool { return p.Reason == reasonLimit }) {
+		t.Error("the Ingresses reach no limit")
 	}
 }
