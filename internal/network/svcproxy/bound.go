@@ -15,6 +15,9 @@ const (
 	// maxTotal limits the table's size, and so the node's memory and the single message to the
 	// kernel that creates the table.
 	maxTotal = 1 << 19
+	// maxGuardedPorts limits the ports for which dropPublishedSource applies. Each port makes the node drop one of 64,000 first
+	// datagrams, also those of other namespaces.
+	maxGuardedPorts = 256
 	// Each timeout of session affinity needs its own chains. Unless the timeout is the default, which services
 	// share, a port counts as chainSize further elements.
 	defaultAffinity, chainSize = 3 * time.Hour, 128
@@ -50,4 +53,36 @@ func leaveOut(all Services, limit int) map[string]bool {
 		parts = append(parts, nft.Part{Name: s.Name, Size: s.size()})
 	}
 	return nft.Excess(parts, limit)
+}
+
+// publishedUDPPorts returns the number of UDP ports that a service or a pod requests at addresses other than cluster IPs.
+func (s *Service) publishedUDPPorts() int {
+	hasAddress := s.pod || len(s.ExternalIPs)+len(s.BalancerIPs)+len(s.SecondaryBalancerIPs) > 0
+	n := 0
+	for i := range s.Ports {
+		if s.Ports[i].Protocol != UDP {
+			continue
+		}
+		if hasAddress {
+			n++
+		}
+		if s.Ports[i].NodePort != 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// leaveUnguarded returns the services to leave out so that the rest has at most maxGuardedPorts published UDP ports.
+func leaveUnguarded(all Services) map[string]bool {
+	if all.udpPorts <= maxGuardedPorts {
+		return nil
+	}
+	var parts []nft.Part
+	for _, s := range slices.SortedFunc(all.All(), older) {
+		if n := s.publishedUDPPorts(); n > 0 {
+			parts = append(parts, nft.Part{Name: s.Name, Size: n})
+		}
+	}
+	return nft.Excess(parts, maxGuardedPorts)
 }

@@ -44,6 +44,8 @@ type input struct {
 	pods   Services // the pods with host ports
 	host   host
 	left   map[string]bool // services that exceed the table's limit
+	// unguarded has the services and pods that exceed maxGuardedPorts. Each kind has that limit for itself.
+	unguarded map[id]bool
 }
 
 func newInput(f nft.Family, cfg Config, h host) *input {
@@ -51,7 +53,14 @@ func newInput(f nft.Family, cfg Config, h host) *input {
 	cfg.LocalPodCIDRs = f.Prefixes(cfg.LocalPodCIDRs)
 	cfg.NodeAddresses = f.Addrs(cfg.NodeAddresses)
 	h.addresses = f.Prefixes(h.addresses)
-	return &input{Config: cfg, family: f, pods: podsOf(cfg.HostPorts), host: h, left: leaveOut(cfg.Services, maxTotal)}
+	in := &input{Config: cfg, family: f, pods: podsOf(cfg.HostPorts), host: h, left: leaveOut(cfg.Services, maxTotal)}
+	in.unguarded = map[id]bool{}
+	for _, all := range []Services{in.Services, in.pods} {
+		for name := range leaveUnguarded(all) {
+			in.unguarded[all.Get(name).id()] = true
+		}
+	}
+	return in
 }
 
 func within(list []netip.Prefix, a netip.Addr) bool {

@@ -14,6 +14,7 @@ type Services struct {
 	root     *trie
 	count    int
 	elements int // the sum of Service.size
+	udpPorts int // the sum of Service.publishedUDPPorts
 }
 
 // trie is a node of the trie. Each level uses trieBits of a name's hash, and the last one has the services.
@@ -63,10 +64,12 @@ func (s Services) replace(name string, now *Service) Services {
 	if was != nil {
 		s.count--
 		s.elements -= was.size()
+		s.udpPorts -= was.publishedUDPPorts()
 	}
 	if now != nil {
 		s.count++
 		s.elements += now.size()
+		s.udpPorts += now.publishedUDPPorts()
 	}
 	s.root = s.root.replace(maphash.String(trieSeed, name), trieDepth, was, now)
 	return s

@@ -19,7 +19,7 @@ type route struct {
 // affinity likewise keeps a client on a removed endpoint.
 type stale struct {
 	gone   map[route]bool    // UDP
-	opened map[frontend]bool // UDP, now served
+	opened map[frontend]bool // UDP, now served; the value says whether the port is guarded
 	sticky map[route]bool    // session affinity
 	// all is set after a restart, when the previous rules are not known.
 	all bool
@@ -54,7 +54,7 @@ func (s *stale) compare(old, now []target) {
 	}
 	for _, t := range now {
 		if t.proto == UDP && len(t.reachable()) > 0 && !served[t.frontend] {
-			s.opened[t.frontend] = true
+			s.opened[t.frontend] = !t.unguarded
 		}
 	}
 }
@@ -81,8 +81,8 @@ func (s *stale) merge(o stale) {
 	for k := range o.gone {
 		s.gone[k] = true
 	}
-	for k := range o.opened {
-		s.opened[k] = true
+	for k, guarded := range o.opened {
+		s.opened[k] = s.opened[k] || guarded
 	}
 	for k := range o.sticky {
 		s.sticky[k] = true
@@ -99,7 +99,8 @@ func (s *stale) drops(c link.Connection) bool {
 	}
 	at := frontend{addr: c.Destination.Addr(), proto: UDP, port: c.Destination.Port()}
 	if c.Server == c.Destination {
-		return s.opened[at]
+		_, opened := s.opened[at]
+		return opened
 	}
 	return s.gone[route{at, c.Server}]
 }
@@ -114,6 +115,7 @@ func masqueradedAs(c link.Connection) (source frontend, ok bool) {
 // the current rules would not choose. It does not need the previous rules.
 func (s *state) misdirected() func(link.Connection) bool {
 	ways := make(map[frontend][]netip.AddrPort)
+	guarded := make(map[frontend]bool)
 	for _, o := range s.objects() {
 		if !slices.ContainsFunc(o.Ports, func(p Port) bool { return p.Protocol == UDP }) {
 			continue
@@ -121,6 +123,7 @@ func (s *state) misdirected() func(link.Connection) bool {
 		for _, t := range s.targets(o, func(string) {}) {
 			if t.proto == UDP && s.owners[t.frontend] == o.id() {
 				ways[t.frontend] = t.reachable()
+				guarded[t.frontend] = !t.unguarded
 			}
 		}
 	}
@@ -128,8 +131,7 @@ func (s *state) misdirected() func(link.Connection) bool {
 		if c.Protocol != uint8(UDP) || slices.Contains(s.Untranslated, c.Destination.Addr()) {
 			return false
 		}
-		source, masqueraded := masqueradedAs(c)
-		if _, published := ways[source]; masqueraded && published {
+		if source, masqueraded := masqueradedAs(c); masqueraded && guarded[source] {
 			return true
 		}
 		f := frontend{addr: c.Destination.Addr(), proto: UDP, port: c.Destination.Port()}

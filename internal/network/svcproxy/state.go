@@ -139,6 +139,13 @@ func (s *step) changed() []pair {
 	for name := range s.next.left {
 		recheck(id{name: name})
 	}
+	for _, sets := range [][2]map[id]bool{{s.unguarded, s.next.unguarded}, {s.next.unguarded, s.unguarded}} {
+		for object := range sets[0] {
+			if !sets[1][object] {
+				recheck(object)
+			}
+		}
+	}
 	if !maps.Equal(s.host.listening, s.next.host.listening) {
 		for f, owner := range s.owners {
 			if s.next.taken(f) {

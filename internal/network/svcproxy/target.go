@@ -30,6 +30,7 @@ type target struct {
 	sticky     time.Duration
 	endpoints  []netip.AddrPort
 	drop       bool // without endpoints: drop instead of reject
+	unguarded  bool // see maxGuardedPorts
 	// fromInside replaces endpoints for connections of the node and its pods, unless it is empty.
 	fromInside []netip.AddrPort
 	inside     bool // made by insideTarget
@@ -81,7 +82,7 @@ func (t target) entries(yield func(set string, e nft.Element)) {
 	if t.rank == rankBalancer {
 		yield(setBalancers, nft.Element{Key: key})
 	}
-	if t.proto == UDP && t.rank != rankCluster && !t.inside {
+	if t.proto == UDP && t.rank != rankCluster && !t.inside && !t.unguarded {
 		yield(setPublishedUDP, nft.Element{Key: key})
 	}
 	set := t.choice().mapName()
@@ -206,7 +207,7 @@ func (s *input) ways(o *Service, p *Port, problem func(string)) (inside, outside
 	terminating := s.usable(p.Terminating, problem)
 	inside = target{
 		frontend: frontend{proto: p.Protocol, port: p.Port}, sticky: o.Affinity.Truncate(time.Second),
-		endpoints: firstOf(s.usable(p.Preferred, func(string) {}), ready, terminating),
+		endpoints: firstOf(s.usable(p.Preferred, func(string) {}), ready, terminating), unguarded: s.unguarded[o.id()],
 	}
 	outside = inside
 	outside.masquerade = true
@@ -259,6 +260,7 @@ func (s *input) podTargets(o *Service, problem func(string)) []target {
 	for i := range o.Ports {
 		p := &o.Ports[i]
 		t := target{frontend: frontend{proto: p.Protocol, port: p.Port}, rank: rankNamed, endpoints: s.usable(p.Endpoints, problem)}
+		t.unguarded = s.unguarded[o.id()]
 		if len(t.endpoints) == 0 {
 			continue
 		}
