@@ -114,7 +114,7 @@ func (c *testCluster) ClientFor(node, _ string) internalv1.NodeClient {
 	return c
 }
 
-func (c *testCluster) Nodes() []string { return []string{"n1", "n2"} }
+func (c *testCluster) Nodes() []string { return []string{"a", "n1", "n2"} }
 
 func digestOf(content string) string { return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(content))) }
 

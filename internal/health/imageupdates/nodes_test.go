@@ -115,3 +115,17 @@ func (c *testCluster) addClaim(d *appsv1.Deployment, replicated bool) {
 	pod.Volumes[0].PersistentVolumeClaim = &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}
 	pod.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "data", MountPath: "/data"}}
 }
+
+func TestAccompliceConfirmsNoDigest(t *testing.T) {
+	inCluster(t, func(c *testCluster) {
+		c.second = &testCluster{tags: map[string]string{}}
+		c.second.push("app:1")
+		c.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "a"}}) // it answers as n1 does
+		c.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}})
+		c.push("app:1")
+		c.complete(following("a/web"))
+		c.push("app:1=forged")
+		c.pass(time.Hour)
+		c.expectImage("a/web", pinned("app:1"))
+	})
+}
