@@ -82,6 +82,16 @@ func TestHostileFileNeedsConsent(t *testing.T) {
 	}
 }
 
+func TestBuildOverAForeignImageNeedsConsent(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.Engine.Program = "/bin/false" // a build would fail with another error
+	w.ids["localhost/shop/web:latest"] = "imported"
+	w.decline()
+	w.refused(w.tryUp("services: {web: {build: ., pull_policy: build}}", UpOptions{}), "the answer was not yes")
+	w.printed(`becomes the image "localhost/shop/web:latest"`)
+}
+
 func TestOrdinaryProjectNeedsNoConsent(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)

@@ -112,7 +112,7 @@ func (p *accessPlan) buildAccess(n need) []access {
 	for _, argument := range arguments {
 		all = append(all, access{service: name, text: fmt.Sprintf("a build on this machine with %q", argument)})
 	}
-	if n.service.Image != "" {
+	if n.service.Image != "" || n.foreign { // the file chooses the default name too
 		all = append(all, access{service: name, text: fmt.Sprintf("a build that becomes the image %q of all that name it", n.image)})
 	}
 	return all

@@ -189,6 +189,7 @@ func TestBuild(t *testing.T) {
 		w.ids[image] = "built"
 		return err
 	}
+	w.decline()
 	w.up(file, UpOptions{})
 	w.printed("build --tag=" + image + " --platform=linux/amd64")
 	w.up(file, UpOptions{})

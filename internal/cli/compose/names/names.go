@@ -23,9 +23,12 @@ func Label(text string) string {
 	return Hashed(text, text)
 }
 
-// Distinct returns text if it is a valid label, and otherwise a label that no other text gives by accident.
+// hashSuffix matches the results of Hashed.
+var hashSuffix = regexp.MustCompile(`-[0-9a-f]{10}$`)
+
+// Distinct returns a label that no other text gives. That is text itself if it is a valid label, and does not end like a hash.
 func Distinct(text string) string {
-	if Label(text) == text {
+	if Label(text) == text && !hashSuffix.MatchString(text) {
 		return text
 	}
 	return Hashed(text, text)

@@ -10,7 +10,8 @@ import (
 func TestEveryTextGivesALabel(t *testing.T) {
 	long := strings.Repeat("a", 33) + "-" + strings.Repeat("b", 100)
 	seen := map[string]string{}
-	for _, text := range []string{"", ".", "..", "../../etc", "-", "_a", "a", "A", "a_b", "a-b", "a.b", "ü", "a\nb", long, long + "c"} {
+	for _, text := range []string{"", ".", "..", "../../etc", "-", "_a", "a", "A", "a_b", "a-b", "a.b", "ü", "a\nb", long, long + "c",
+		Distinct("a_b")} {
 		for _, name := range []string{Label(text), Distinct(text), Hashed(text), Set{}.Take(text, "owner")} {
 			if len(validation.IsDNS1123Label(name)) > 0 || len(name) > MaxLength {
 				t.Errorf("%q gives the invalid name %q", text, name)
