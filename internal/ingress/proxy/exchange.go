@@ -64,7 +64,7 @@ func (x *exchange) findRoute(socket *portID) bool {
 	if unmerged, ok := urlpath.Unmerged(x.req.rawPath()); ok && preserves(unmerged, x.sel.route, x.sel.routeOf) {
 		x.req.path = unmerged
 	}
-	if x.sel.hidesProtection() {
+	if x.sel.bypassesProtection() {
 		return x.res.refuse(http.StatusServiceUnavailable, errHiddenProtection)
 	}
 	if x.sel.onListener {

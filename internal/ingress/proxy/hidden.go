@@ -34,9 +34,9 @@ func (t *table) addProtected(h *host) {
 	}
 }
 
-// hidesProtection reports whether the chosen route takes the request from a more specific route of its own namespace that has another protection.
+// bypassesProtection reports whether the chosen route takes the request from a more specific route of its own namespace that has another protection.
 // The routes of other namespaces do not count, or they could close any host.
-func (s *selection) hidesProtection() bool {
+func (s *selection) bypassesProtection() bool {
 	r := s.route
 	if s.port == nil || !s.port.ServesIngresses() {
 		return false
@@ -45,12 +45,12 @@ func (s *selection) hidesProtection() bool {
 		return false
 	}
 	var m meter
-	hides := func(other *route) bool {
+	isBypassed := func(other *route) bool {
 		protectsOtherwise := other.Source.Namespace == r.Source.Namespace && other.protects() && !r.protectsLike(other)
 		return protectsOtherwise && other.matchesAnyReading(s.req.path, &m) && other.outranks(r, &m)
 	}
 	for _, h := range s.hiddenHosts(r.Source.Namespace) {
-		if h != nil && slices.ContainsFunc(h.allRoutes(), hides) {
+		if h != nil && slices.ContainsFunc(h.allRoutes(), isBypassed) {
 			return true
 		}
 	}

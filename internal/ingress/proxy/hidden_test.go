@@ -6,7 +6,7 @@ import (
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
-func TestChoiceOfASideHidesNoProtection(t *testing.T) {
+func TestChoiceOfASideBypassesNoProtection(t *testing.T) {
 	b := newBed(t)
 	ingress := func(path string) *routing.Route {
 		return &routing.Route{Source: routing.Source{Namespace: "shop"}, Path: path, Match: routing.Prefix, Target: b.echo("ingress")}
