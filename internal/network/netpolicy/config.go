@@ -5,6 +5,7 @@ package netpolicy
 
 import (
 	"net/netip"
+	"slices"
 
 	"github.com/wherry-project/wherry/internal/network/nft"
 )
@@ -30,6 +31,26 @@ type Balancer struct {
 	// Ports have a single number each.
 	Ports   []Port
 	Sources []netip.Prefix
+	// Former has the frontends that the Service has given up, and that the service rules may still have.
+	Former []Frontend
+}
+
+// Frontend is an address and a port of a load balancer.
+type Frontend struct {
+	Address  netip.Addr
+	Protocol uint8
+	Port     uint16
+}
+
+// Frontends returns all that the source ranges apply to: each port at each address, and the former frontends.
+func (b Balancer) Frontends() []Frontend {
+	list := slices.Clone(b.Former)
+	for _, a := range b.Addresses {
+		for _, p := range b.Ports {
+			list = append(list, Frontend{a, p.Protocol, p.First})
+		}
+	}
+	return list
 }
 
 // Pod is an address of a pod and the names of the policies that apply to it.

@@ -239,6 +239,14 @@ func testSources(t *testing.T, n *node) {
 	if !n.reached(0, 2, at, true) || n.reached(1, 2, at, false) || !n.reached(1, 2, other, true) {
 		t.Errorf("%v is allowed, %v is not, except at other ports", a, b)
 	}
+	// While another Service hands the port over, its ranges do not replace the new owner's.
+	leaving := Balancer{Name: "a/s", Former: cfg.Balancers[0].Frontends(), Sources: []netip.Prefix{netip.PrefixFrom(b, b.BitLen())}}
+	if err := rules.Apply(t.Context(), Config{Balancers: []Balancer{leaving, cfg.Balancers[0]}}); err != nil {
+		t.Fatal(err)
+	}
+	if n.reached(1, 2, at, false) {
+		t.Errorf("the ranges of the former owner admit %v", b)
+	}
 	// Answers arrive if the load balancer's address has opened the connection from that port.
 	client, buf := n.listen(1, 7002), make([]byte, 100)
 	_, err = at.WriteTo([]byte("question"), net.UDPAddrFromAddrPort(netip.AddrPortFrom(b, 7002)))

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -35,7 +36,8 @@ type table struct{ nft.Table }
 func render(family nft.Family, cfg Config) *nft.Table {
 	cfg.Pods = slices.DeleteFunc(slices.Clone(cfg.Pods), func(p Pod) bool { return !family.Has(p.Address) })
 	cfg.Balancers = slices.DeleteFunc(slices.Clone(cfg.Balancers), func(b Balancer) bool {
-		return !slices.ContainsFunc(b.Addresses, family.Has)
+		isFormerFamily := slices.ContainsFunc(b.Former, func(f Frontend) bool { return family.Has(f.Address) })
+		return !isFormerFamily && !slices.ContainsFunc(b.Addresses, family.Has)
 	})
 	if len(cfg.Pods)+len(cfg.Balancers) == 0 {
 		return nil
@@ -92,6 +94,7 @@ func (t *table) addBalancers(list []Balancer) {
 		return
 	}
 	set := nft.Set{Name: "balancers", Key: []nft.Type{t.Family.AddrType(), nft.TypeProto, nft.TypePort}, Verdicts: true}
+	verdicts := map[nft.Data]nft.Verdict{}
 	for _, b := range list {
 		chain := nft.Chain{Name: "sources-" + short(b.Name)}
 		var blocks []Block
@@ -103,16 +106,21 @@ func (t *table) addBalancers(list []Balancer) {
 		}
 		chain.Rules = append(chain.Rules, nft.Rule{nft.Do(nft.Verdict{Action: nft.Drop})})
 		t.Chains = append(t.Chains, chain)
-		for _, a := range b.Addresses {
-			for _, p := range b.Ports {
-				if t.Family.Has(a) {
-					key := nft.Addr(a) + nft.Proto(p.Protocol) + nft.Port(p.First)
-					set.Elements = append(set.Elements, nft.Element{Key: key, Verdict: nft.Verdict{Action: nft.GoTo, Chain: chain.Name}})
-				}
+		for _, f := range b.Frontends() {
+			if !t.Family.Has(f.Address) {
+				continue
 			}
+			key := nft.Addr(f.Address) + nft.Proto(f.Protocol) + nft.Port(f.Port)
+			verdict := nft.Verdict{Action: nft.GoTo, Chain: chain.Name}
+			if other, taken := verdicts[key]; taken && other != verdict { // during a handover, either Service may get the packets
+				verdict = nft.Verdict{Action: nft.Drop}
+			}
+			verdicts[key] = verdict
 		}
 	}
-	set.Elements = unique(set.Elements) // of two Services with the same address and port, the first one counts
+	for _, key := range slices.Sorted(maps.Keys(verdicts)) {
+		set.Elements = append(set.Elements, nft.Element{Key: key, Verdict: verdicts[key]})
+	}
 	t.Sets = append(t.Sets, set)
 	t.Chains = append(t.Chains, nft.Chain{
 		Name: "prerouting", Hook: &nft.Hook{Type: "filter", At: nft.Prerouting, Priority: nft.PriorityMangle},

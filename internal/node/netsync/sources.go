@@ -2,7 +2,6 @@ package netsync
 
 import (
 	"context"
-	"net/netip"
 	"reflect"
 	"slices"
 
@@ -24,25 +23,27 @@ func balancersOf(list []netpolicy.Balancer) balancers {
 	return out
 }
 
-// add adds load balancers. A load balancer that is in bs already gets the new ranges, and also keeps its former addresses
-// and ports.
+// add adds load balancers. A load balancer that is in bs already gets the new ranges, and also keeps its former frontends.
 func (bs balancers) add(list []netpolicy.Balancer) {
 	for _, b := range list {
 		if old, ok := bs[b.Name]; ok {
-			b.Addresses = union(b.Addresses, old.Addresses, func(a netip.Addr) netip.Addr { return a })
-			b.Ports = union(b.Ports, old.Ports, func(p netpolicy.Port) [2]uint16 { return [2]uint16{uint16(p.Protocol), p.First} })
+			b.Former = frontendsGivenUp(old, b)
 		}
 		bs[b.Name] = b
 	}
 }
 
-func union[T any, K comparable](a, b []T, key func(T) K) []T {
-	seen := map[K]bool{}
-	return slices.DeleteFunc(slices.Concat(a, b), func(x T) (repeated bool) {
-		repeated = seen[key(x)]
-		seen[key(x)] = true
-		return repeated
-	})
+func frontendsGivenUp(old, next netpolicy.Balancer) (former []netpolicy.Frontend) {
+	present := map[netpolicy.Frontend]bool{}
+	for _, f := range next.Frontends() {
+		present[f] = true
+	}
+	for _, f := range old.Frontends() {
+		if !present[f] {
+			former = append(former, f)
+		}
+	}
+	return former
 }
 
 // restrict commits the source ranges of the load balancers in want, unless they are in inForce and the kernel still has them. It

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"sync"
 	"testing"
@@ -74,10 +75,8 @@ func (p sourceTable) Intact(context.Context, []netpolicy.Balancer) (bool, error)
 func (p sourceTable) Apply(_ context.Context, cfg netpolicy.Config) error {
 	var list []string
 	for _, b := range cfg.Balancers {
-		for _, a := range b.Addresses {
-			for _, port := range b.Ports {
-				list = append(list, fmt.Sprint(a, ":", port.First))
-			}
+		for _, f := range b.Frontends() {
+			list = append(list, fmt.Sprint(f.Address, ":", f.Port))
 		}
 	}
 	p.k.mu.Lock()
@@ -145,5 +144,21 @@ func TestBalancerIsNeverOpen(t *testing.T) {
 				k.mu.Unlock()
 			}
 		})
+	}
+}
+
+// The former port at the new address may belong to another Service.
+func TestChangedBalancerKeepsOnlyItsOwnFrontends(t *testing.T) {
+	at := func(address string, port uint16) []netpolicy.Balancer {
+		return []netpolicy.Balancer{{
+			Name: "a/web", Addresses: []netip.Addr{netip.MustParseAddr(address)}, Ports: []netpolicy.Port{{Protocol: 6, First: port}},
+		}}
+	}
+	served := balancersOf(at("fd00::1", 443))
+	for range 2 {
+		served.add(at("10.0.0.1", 81))
+		if got, want := fmt.Sprint(served["a/web"].Frontends()), "[{fd00::1 6 443} {10.0.0.1 6 81}]"; got != want {
+			t.Errorf("got the frontends %s, want %s", got, want)
+		}
 	}
 }

@@ -147,7 +147,7 @@ spec:
 		`{Name:a/db To:[{AnyPeer:false AnyPort:false Peers:[10.0.1.1] Blocks:[{Range:10.1.0.0/16 Except:[10.1.2.0/24]}] ` +
 		`Ports:[{Protocol:6 First:0 Last:0 Named:[10.0.0.1:5432]} {Protocol:17 First:80 Last:90 Named:[]} ` +
 		`{Protocol:132 First:0 Last:0 Named:[]}]}] From:[]}] ` +
-		`Balancers:[{Name:a/s Addresses:[192.0.2.1] Ports:[{Protocol:6 First:80 Last:80 Named:[]}] Sources:[10.0.0.0/8]}] ` +
+		`Balancers:[{Name:a/s Addresses:[192.0.2.1] Ports:[{Protocol:6 First:80 Last:80 Named:[]}] Sources:[10.0.0.0/8] Former:[]}] ` +
 		`Attached:[]}`
 	if got := fmt.Sprintf("%+v", v.Policies(addresses)); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
