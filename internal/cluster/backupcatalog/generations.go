@@ -1,6 +1,7 @@
 package backupcatalog
 
 import (
+	"encoding/json"
 	"slices"
 	"time"
 
@@ -35,6 +36,9 @@ type Occasion struct {
 const (
 	// maxGenerations limits a record while no generation is removed.
 	maxGenerations = 1000
+	// maxImageBytes limits the images of all generations, as JSON. A record that outgrew the store's limit could record no attempt,
+	// and its backup would always be due.
+	maxImageBytes = 256 << 10
 	// preferConsistent is how much older a consistent generation may be, and still be preferred.
 	preferConsistent = 50 * time.Hour
 )
@@ -53,7 +57,20 @@ func (s *Series) Add(g Generation) {
 		}
 		list = slices.Delete(list, drop, drop+1)
 	}
+	limitImages(list)
 	s.Generations = list
+}
+
+// limitImages removes the images from the oldest generations until the rest has at most maxImageBytes.
+func limitImages(list []Generation) {
+	size := 0
+	for i, g := range slices.Backward(list) {
+		encoded, _ := json.Marshal(g.Images) // strings always have an encoding
+		size += len(encoded)
+		if size > maxImageBytes {
+			list[i].Images = nil
+		}
+	}
 }
 
 // good reports whether a leader has recorded the generation as consistent.

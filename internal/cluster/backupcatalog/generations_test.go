@@ -1,6 +1,7 @@
 package backupcatalog
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -261,4 +262,19 @@ func TestPick(t *testing.T) {
 
 func hasGeneration(list []Generation, g Generation) bool {
 	return slices.ContainsFunc(list, func(other Generation) bool { return cmp.Equal(other, g) })
+}
+
+func TestImagesDoNotFillARecord(t *testing.T) {
+	var s Series
+	images := slices.Repeat([]string{strings.Repeat("<", 500)}, 16)
+	for i := range 100 {
+		s.Add(Generation{ID: fmt.Sprint(i), Images: images})
+	}
+	encoded, err := json.Marshal(s)
+	if err != nil || len(encoded) > 2*maxImageBytes {
+		t.Errorf("the record has %d bytes, %v; want at most %d", len(encoded), err, 2*maxImageBytes)
+	}
+	if len(s.Generations) != 100 || s.Generations[99].Images == nil {
+		t.Errorf("got %d generations, want 100, of which the newest has its images", len(s.Generations))
+	}
 }
