@@ -176,6 +176,10 @@ func TestRepeated(t *testing.T) {
 	if _, err := patch.Repeated(body, api.ValidateStrict); !errors.Is(err, apierr.ErrBadRequest) {
 		t.Errorf("strict: %v", err)
 	}
+	many := []byte(strings.Repeat("a: 1\n", 20_000))
+	if _, err := patch.Repeated(many, api.ValidateStrict); err == nil || len(err.Error()) > 128<<10 {
+		t.Errorf("20,000 duplicates give the error %.99v, want one of at most 128 KiB", err)
+	}
 	if w, err := patch.Repeated(body, api.ValidateIgnore); err != nil || w != nil {
 		t.Errorf("ignore: %q, %v", w, err)
 	}

@@ -2,7 +2,6 @@ package patch
 
 import (
 	"encoding/json"
-	"fmt"
 	"strings"
 
 	autoscalingv1 "k8s.io/api/autoscaling/v1"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // PatchScale returns a copy of current with a JSON, merge or strategic merge
@@ -93,10 +93,11 @@ func Repeated(patch []byte, validation string) ([]string, error) {
 		return nil, nil
 	}
 	if _, err := yaml.YAMLToJSONStrict(patch); err != nil {
+		text := "error strict decoding YAML: " + messages.ShortenBytes(err.Error(), 64<<10) // it names every duplicate
 		if validation == api.ValidateStrict {
-			return nil, apierr.BadRequest("error strict decoding YAML: %w", err)
+			return nil, apierr.BadRequest("%s", text)
 		}
-		return []string{fmt.Sprintf("error strict decoding YAML: %v", err)}, nil
+		return []string{text}, nil
 	}
 	return nil, nil
 }
