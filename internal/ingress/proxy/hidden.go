@@ -34,8 +34,8 @@ func (t *table) addProtected(h *host) {
 	}
 }
 
-// bypassesProtection reports whether the chosen route takes the request from a more specific route of its own namespace that has another protection.
-// The routes of other namespaces do not count, or they could close any host.
+// bypassesProtection reports whether the chosen route takes the request from a more specific route of its own namespace that has
+// another protection. The routes of other namespaces do not count, or they could close any host.
 func (s *selection) bypassesProtection() bool {
 	r := s.route
 	if s.port == nil || !s.port.ServesIngresses() {
