@@ -216,6 +216,27 @@ func TestIngressdRollsOut(t *testing.T) {
 	})
 }
 
+func TestStalledNodeDelaysNoUpdateOfIngressd(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		c.nodeWith("n1", "192.0.2.11", "v1")
+		stalled := c.register("n2") // nothing runs its pods
+		c.nodeWith("n2", "192.0.2.12", "v1")
+		c.ingress("web", "wherry")
+		for range 3 {
+			c.workOnce(t.Context(), stalled, "n2", c.store.Mem().Snapshot())
+			pass(time.Second)
+		}
+		podOfN1 := func() string {
+			pods := list[*corev1.Pod](c, "pods", routing.Namespace)
+			return pods[slices.IndexFunc(pods, func(p *corev1.Pod) bool { return p.Spec.NodeName == "n1" })].Name
+		}
+		before := podOfN1()
+		c.nodeWith("n2", "192.0.2.12", "v2")
+		c.nodeWith("n1", "192.0.2.11", "v2")
+		is(t, "n1 has a new pod", podOfN1() != before, true)
+	})
+}
+
 // TestIngressBesideAnotherController checks the Events and statuses while another controller has port 80 or the Ingress.
 func TestIngressBesideAnotherController(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, c *cluster) {
