@@ -72,12 +72,10 @@ func (s *Server) searchLocked(ctx context.Context, hasLeader bool) (search, erro
 		Nodes:     s.Nodes.Vitals(),
 		Receivers: alertState.Failures,
 		Routes:    s.Routes,
+		Previous:  s.last.report,
 	}
 	if observed.Unlisted, err = unlistedMachines(snap, observed.Members); err != nil {
 		return search{}, err
-	}
-	if s.last.report != nil {
-		observed.UnreadyBefore = s.last.report.Unready
 	}
 	now := time.Now()
 	var found *problems.Report
@@ -90,7 +88,6 @@ func (s *Server) searchLocked(ctx context.Context, hasLeader bool) (search, erro
 	if err != nil {
 		return search{}, err
 	}
-	found.Continue(s.last.report, now)
 	return search{report: found, began: began, took: time.Since(now)}, nil
 }
 

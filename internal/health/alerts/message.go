@@ -51,7 +51,8 @@ func (m *message) withoutDetails() *message {
 	for i := range brief {
 		c := &brief[i]
 		if namespaced := c.Share != "" && !strings.HasPrefix(c.Share, "/"); namespaced { // see problems.Problem.Share
-			c.Object = "namespace " + c.Share
+			namespace, _, _ := strings.Cut(c.Share, " ")
+			c.Object = "namespace " + namespace
 		}
 		c.Cause = c.Reason + " (the receiver has refused the details)"
 		c.Affects = ""

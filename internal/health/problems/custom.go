@@ -126,7 +126,7 @@ func checkReadiness(s *search, key api.Key, obj *api.Dynamic) {
 	changed, _ := time.Parse(time.RFC3339, c.text("lastTransitionTime")) // the zero time stands for the present
 	message := cmp.Or(c.text("message"), c.text("reason"), "no message")
 	failure := Failure{Error: clip(withPhase(message, obj)), Since: s.past(changed)}
-	earlier, failedEarlier := s.UnreadyBefore[string(obj.UID)]
+	earlier, failedEarlier := s.previous.unready[string(obj.UID)]
 	fails := c.text("status") == "False"
 	f := &Finding{
 		Key:    key,
@@ -151,7 +151,7 @@ func checkReadiness(s *search, key api.Key, obj *api.Dynamic) {
 	hasFailed := fails || failedEarlier
 	f.Quiet = suspended || !hasFailed
 	if !f.Quiet {
-		s.Unready[string(obj.UID)] = failure
+		s.unready[string(obj.UID)] = failure
 		f.Quiet = s.recent(f.Since, patience)
 	}
 	s.add(f)

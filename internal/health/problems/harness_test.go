@@ -96,6 +96,11 @@ func merged(original, changes any) any {
 
 // broken returns the report about the healthy cluster after some patches.
 func broken(t *testing.T, patches ...patch) *Report {
+	snap, observed := brokenCluster(t, patches...)
+	return Find(snap, observed, noon)
+}
+
+func brokenCluster(t *testing.T, patches ...patch) (*store.Snapshot, Observations) {
 	cluster := healthy()
 	for _, p := range patches {
 		cluster = merged(cluster, p).(patch)
@@ -106,8 +111,7 @@ func broken(t *testing.T, patches ...patch) *Report {
 	}
 	st := store.NewLocal(api.NewCodec(kindCatalog(), 1<<20))
 	must(st.Commit(t.Context(), store.Command{Changes: changes}))
-	snap := must(st.Snapshot(t.Context(), store.At{}))
-	return Find(snap, observedIn(cluster), noon)
+	return must(st.Snapshot(t.Context(), store.At{})), observedIn(cluster)
 }
 
 func observedIn(cluster patch) Observations {

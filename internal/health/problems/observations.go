@@ -20,8 +20,8 @@ type Observations struct {
 	Unlisted []UnlistedMachine
 	// Receivers has the receivers of alerts that fail, by the names of their Secrets.
 	Receivers map[string]Failure
-	// UnreadyBefore is Unready of the previous report.
-	UnreadyBefore map[string]Failure
+	// Previous is the report of the last search, or nil.
+	Previous *Report
 	// Routes returns the member's compiled routes. It is called only if the cluster has Ingresses, Gateways or routes.
 	Routes func(*store.Snapshot) (ingresses.Result, error) `json:"-"`
 }

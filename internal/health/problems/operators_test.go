@@ -219,7 +219,7 @@ func TestFailureOutlastsItsAttempts(t *testing.T) {
 		{"True", ""},
 		{"False", ""},
 	}
-	var before map[string]Failure
+	var before *Report
 	for i, step := range steps {
 		now := noon.Add(time.Duration(i) * time.Minute)
 		ready := patch{"type": "Ready", "status": step.status, "message": fmt.Sprint("step ", i), "lastTransitionTime": now}
@@ -227,9 +227,9 @@ func TestFailureOutlastsItsAttempts(t *testing.T) {
 			"apiVersion": "example.com/v1", "kind": "Database", "metadata": patch{"name": "db"},
 			"status": patch{"conditions": []any{ready}},
 		}})
-		observed.UnreadyBefore = before
+		observed.Previous = before
 		r := Find(snap, observed, now)
-		before = r.Unready
+		before = r
 		got := ""
 		for _, p := range r.Problems(Everything, "") {
 			got += fmt.Sprint(now.Sub(p.Root.Since), ": ", p.Cause)

@@ -78,6 +78,7 @@ func Find(snap *store.Snapshot, observed Observations, now time.Time) *Report {
 	s := newSearch(snap, observed, now)
 	if observed.NoLeader { // the snapshot may be outdated, so no other rule applies
 		s.add(noLeader(observed.Members))
+		continueFindings(s)
 		return s.Report
 	}
 	for _, rule := range rules {
@@ -88,6 +89,7 @@ func Find(snap *store.Snapshot, observed Observations, now time.Time) *Report {
 			f.Root().Critical = true
 		}
 	}
+	continueFindings(s)
 	limitQuiet(s)
 	applySilence(s)
 	return s.Report

@@ -21,8 +21,8 @@ type Report struct {
 	LastBackup               time.Time
 	ClaimsWithoutBackup      int32
 	DirectoriesWithoutBackup int32
-	// Unready has the custom resources that have failed and have not been ready since, by UID.
-	Unready map[string]Failure
+	// unready has the custom resources that have failed and have not been ready since, by UID.
+	unready map[string]Failure
 	// of has the findings by object.
 	of map[api.Key][]*Finding
 	// ignored has the Warnings by object.
@@ -31,15 +31,11 @@ type Report struct {
 	restores map[string]Restore
 }
 
-// Continue dates the findings whose beginning no object records: they keep their time from the
-// previous report, which may be nil. now is the time that was passed to Find.
-func (r *Report) Continue(previous *Report, now time.Time) {
-	if previous == nil {
-		return
-	}
-	for _, f := range r.Findings {
-		for _, old := range previous.of[f.Key] {
-			if f.Since.Equal(now) && old.Reason == f.Reason && old.Since.Before(now) {
+// continueFindings dates the findings whose beginning no object records: they keep their time from the previous report.
+func continueFindings(s *search) {
+	for _, f := range s.Findings {
+		for _, old := range s.previous.of[f.Key] {
+			if f.Since.Equal(s.now) && old.Reason == f.Reason && old.Since.Before(s.now) {
 				f.Since = old.Since
 			}
 		}

@@ -1,6 +1,7 @@
 package problems
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 	"sync"
@@ -30,8 +31,9 @@ const (
 // search is what the rules read, and the report that they fill.
 type search struct {
 	*Report
-	snap *store.Snapshot
-	now  time.Time
+	previous *Report // empty before the first search
+	snap     *store.Snapshot
+	now      time.Time
 	// allNodes is sorted by name.
 	allNodes []*corev1.Node
 	// recovery is empty unless the cluster is being restored from its repository.
@@ -84,11 +86,14 @@ func (a *answers[K, V]) get(key K, compute func() V) V {
 }
 
 func newSearch(snap *store.Snapshot, observed Observations, now time.Time) *search {
+	previous := cmp.Or(observed.Previous, &Report{})
+	observed.Previous = nil // or each report would retain all earlier reports
 	s := &search{
+		previous: previous,
 		Report: &Report{
 			Observations: observed,
 			Counts:       map[api.Key]*wherryv1.Count{},
-			Unready:      map[string]Failure{},
+			unready:      map[string]Failure{},
 			restores:     map[string]Restore{},
 			of:           map[api.Key][]*Finding{},
 			ignored:      map[api.Key][]*Finding{},

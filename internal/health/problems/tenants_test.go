@@ -63,16 +63,41 @@ func TestOneNamespaceCannotSilenceAnother(t *testing.T) {
 // The Service of a workload without pods is quiet for good.
 func TestQuietCauseSilencesNoProblemOfOthers(t *testing.T) {
 	for since, want := range map[string]string{"11:59": "", "11:00": "service eve/hook"} {
-		r := broken(t, patchOf(`{
-			idle: {kind: DaemonSet, metadata: {name: idle, namespace: eve}, spec: {template: {metadata: {labels: {app: hook}}}}},
-			server: {kind: Service, metadata: {name: hook, namespace: eve}, spec: {selector: {app: hook}}},
-			hook: {kind: ValidatingWebhookConfiguration, metadata: {name: w},
-				webhooks: [{name: w, clientConfig: {service: {namespace: eve, name: hook}}}]},
+		r := broken(t, patchOf(`{`+idleWebhook+`,
 			deployment: {status: {conditions: [{type: ReplicaFailure, status: "True", lastTransitionTime: "2030-01-01T`+since+`:00Z",
 				message: 'Internal error occurred: failed calling webhook "w": no endpoints'}]}}}`))
 		if got := loud(r, "shop"); got != want {
 			t.Errorf("pods are refused since %s: the problems are those of %q, want %q", since, got, want)
 		}
+	}
+}
+
+const idleWebhook = `
+	idle: {kind: DaemonSet, metadata: {name: idle, namespace: eve}, spec: {template: {metadata: {labels: {app: hook}}}}},
+	server: {kind: Service, metadata: {name: hook, namespace: eve}, spec: {selector: {app: hook}}},
+	hook: {kind: ValidatingWebhookConfiguration, metadata: {name: w},
+		webhooks: [{name: w, clientConfig: {service: {namespace: eve, name: hook}}}]}`
+
+// No object records since when the Service has no pods, so only the earlier searches can date the webhook's problem.
+func TestQuietCauseWithoutATimeBecomesAProblem(t *testing.T) {
+	snap, observed := brokenCluster(t, patchOf("{"+idleWebhook+"}"))
+	first := Find(snap, observed, noon)
+	observed.Previous = first
+	later := Find(snap, observed, noon.Add(11*patience))
+	if loud(first, "eve") != "" || loud(later, "eve") != "service eve/hook" {
+		t.Errorf("the problems are %q and later %q, want none and later the Service", loud(first, "eve"), loud(later, "eve"))
+	}
+	if later.Previous != nil {
+		t.Error("the report retains the previous report")
+	}
+}
+
+func TestProblemThatAffectsOthersHasAShareApart(t *testing.T) {
+	own := &Finding{Key: keyOf(services, "eve", "dummy")}
+	shared := &Finding{Key: keyOf(services, "eve", "api")}
+	r := &Report{Findings: []*Finding{own, shared, {Key: keyOf(services, "shop", "web"), Parent: shared}}}
+	if list := r.Problems(Everything, ""); len(list) != 2 || list[0].Share() == list[1].Share() {
+		t.Errorf("got %d problems with the share %q, want two with different shares", len(list), list[0].Share())
 	}
 }
 

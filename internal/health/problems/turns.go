@@ -9,7 +9,15 @@ import (
 
 // Share names the problems that share a limit: those of a namespace or, outside namespaces, those of a resource. A tenant can
 // cause any number of problems of volumes, which must not displace those of machines.
-func (p Problem) Share() string { return cmp.Or(p.Root.Namespace, "/"+p.Root.Resource) }
+// A problem that affects another namespace has a share apart, which the problems within its own namespace cannot fill.
+func (p Problem) Share() string {
+	if p.foreign != nil {
+		return scopeOf(p.Root) + " " + scopeOf(p.foreign)
+	}
+	return scopeOf(p.Root)
+}
+
+func scopeOf(f *Finding) string { return cmp.Or(f.Namespace, "/"+f.Resource) }
 
 // InTurns returns the first element of each share, then the second of each, and so on.
 func InTurns[T any](list []T, shareOf func(T) string) []T {

@@ -32,6 +32,8 @@ const maxConsequences = 20
 type Problem struct {
 	*wherryv1.Problem
 	Root *Finding
+	// foreign is the first consequence outside the namespace of Root, if Root has a namespace.
+	foreign *Finding
 }
 
 // Problems returns the problems that affect a namespace, or any if it is "", the most important first. If the
@@ -86,6 +88,9 @@ func problemOf(root *Finding, group []*Finding, may MayRead) Problem {
 		shown = group[0]
 	}
 	p := Problem{Problem: shown.describe(may), Root: root}
+	if i := slices.IndexFunc(group, func(f *Finding) bool { return f.Namespace != root.Namespace }); i >= 0 && root.Namespace != "" {
+		p.foreign = group[i]
+	}
 	if shown != root && root.detail == nil {
 		hidden := root.describe(may)
 		p.Cause += "; the cause is a problem of a " + root.Kind + " that you may not read"
