@@ -88,18 +88,39 @@ func (s *State) track(current []problems.Problem) {
 	for _, t := range s.Problems {
 		perShare[t.Share]++
 	}
+	ended := s.endedProblems(current)
 	for _, p := range current {
 		id := idOf(p.Root)
+		share := p.Share()
 		withinTotal := len(s.Problems) < maxTracked || p.Root.Namespace == "" // tenants must not crowd out the cluster's own problems
-		hasRoom := withinTotal && perShare[p.Share()] < maxPerShare
 		switch {
 		case p.Silenced:
 			delete(s.Problems, id)
-		case s.Problems[id] == nil && hasRoom:
-			s.Problems[id] = &tracked{Share: p.Share()}
-			perShare[p.Share()]++
+		case s.Problems[id] != nil:
+		case withinTotal && perShare[share] < maxPerShare:
+			s.Problems[id] = &tracked{Share: share}
+			perShare[share]++
+		case len(ended[share]) > 0: // a new problem matters more than the memory of an old one
+			delete(s.Problems, ended[share][0])
+			ended[share] = ended[share][1:]
+			s.Problems[id] = &tracked{Share: share}
 		}
 	}
+}
+
+// endedProblems returns, by share, the IDs of the problems that are only remembered in case they return.
+func (s *State) endedProblems(current []problems.Problem) map[string][]string {
+	returned := map[string]bool{}
+	for _, p := range current {
+		returned[idOf(p.Root)] = true
+	}
+	ended := map[string][]string{}
+	for _, id := range slices.Sorted(maps.Keys(s.Problems)) {
+		if t := s.Problems[id]; !t.Present && t.Alert == nil && !returned[id] {
+			ended[t.Share] = append(ended[t.Share], id)
+		}
+	}
+	return ended
 }
 
 func (t *tracked) observePresent(now time.Time) {

@@ -90,6 +90,21 @@ func TestObserve(t *testing.T) {
 	}
 }
 
+func TestEndedProblemsLeaveRoomForNewProblems(t *testing.T) {
+	many := reportOf()
+	for i := range maxPerShare {
+		many.Findings = append(many.Findings, finding("a", fmt.Sprint(i)))
+	}
+	next := finding("a", "next")
+	s := State{Problems: map[string]*tracked{}}
+	for i, found := range []*problems.Report{many, many, reportOf(), reportOf(), reportOf(next), reportOf(next)} {
+		s.observe(found, testGrace, noon.Add(time.Duration(i)*testGrace), unchecked)
+	}
+	if got := s.Problems[idOf(next)]; got == nil || got.Alert == nil || len(s.Problems) != maxPerShare {
+		t.Errorf("the new problem is %+v among %d, want an alert among %d", got, len(s.Problems), maxPerShare)
+	}
+}
+
 func TestTrackedProblemsAreLimited(t *testing.T) {
 	tests := []struct {
 		name         string
