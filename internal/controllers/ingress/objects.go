@@ -98,7 +98,10 @@ func daemonSet() *appsv1.DaemonSet {
 		UpdateStrategy: appsv1.DaemonSetUpdateStrategy{
 			Type: appsv1.RollingUpdateDaemonSetStrategyType,
 			// An old pod serves until its successor is ready. With a smaller surge, one node could delay the update of all others.
-			RollingUpdate: &appsv1.RollingUpdateDaemonSet{MaxSurge: new(intstr.FromString("100%")), MaxUnavailable: new(intstr.FromInt32(0))},
+			RollingUpdate: &appsv1.RollingUpdateDaemonSet{
+				MaxSurge:       new(intstr.FromString("100%")),
+				MaxUnavailable: new(intstr.FromInt32(0)),
+			},
 		},
 		Template: corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: selector()}, Spec: corev1.PodSpec{
 			ServiceAccountName: routing.Name, PriorityClassName: "system-cluster-critical",
