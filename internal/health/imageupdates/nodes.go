@@ -11,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
+	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
@@ -18,7 +19,7 @@ import (
 // passingTaints has the taints of a node that is expected to take pods again.
 var passingTaints = append(assignment.ConditionTaints(), corev1.TaintNodeOutOfService)
 
-// possibleNodes returns the nodes on which a workload can run, sorted: those that are connected and take its pods now, and those
+// possibleNodes returns the nodes on which a workload can run, oldest first: those that are connected and take its pods now, and those
 // that will after an outage or maintenance.
 func (c *Checker) possibleNodes(w *workload) (now, later []string) {
 	needs, topologies := w.needs()
@@ -27,18 +28,27 @@ func (c *Checker) possibleNodes(w *workload) (now, later []string) {
 		patient.Tolerations = append(slices.Clip(patient.Tolerations), corev1.Toleration{Key: key, Operator: corev1.TolerationOpExists})
 	}
 	connected := c.Nodes.Nodes()
-	for r := range w.snap.Scan("nodes", "", api.Key{}) {
-		node, _ := w.snap.Lookup(r.Key).(*corev1.Node)
+	for _, node := range nodesByAge(w.snap) {
 		outside := func(terms []corev1.TopologySelectorTerm) bool { return !claims.InTopology(terms, node) }
 		switch {
 		case !patient.On(node).Starts(), slices.ContainsFunc(topologies, outside):
-		case needs.On(node).Starts() && slices.Contains(connected, r.Name):
-			now = append(now, r.Name)
+		case needs.On(node).Starts() && slices.Contains(connected, node.Name):
+			now = append(now, node.Name)
 		default:
-			later = append(later, r.Name)
+			later = append(later, node.Name)
 		}
 	}
 	return now, later
+}
+
+func nodesByAge(snap *store.Snapshot) (nodes []*corev1.Node) {
+	for r := range snap.Scan("nodes", "", api.Key{}) {
+		if node, ok := snap.Lookup(r.Key).(*corev1.Node); ok {
+			nodes = append(nodes, node)
+		}
+	}
+	slices.SortStableFunc(nodes, func(a, b *corev1.Node) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
+	return nodes
 }
 
 // needs returns what the workload's pods demand of a node. A replicated claim ties them to none, since any node within the

@@ -120,7 +120,7 @@ func TestAccompliceConfirmsNoDigest(t *testing.T) {
 	inCluster(t, func(c *testCluster) {
 		c.second = &testCluster{tags: map[string]string{}}
 		c.second.push("app:1")
-		c.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "a"}}) // it answers as n1 does
+		c.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "a", CreationTimestamp: metav1.Now()}}) // it answers as n1 does
 		c.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}})
 		c.push("app:1")
 		c.complete(following("a/web"))

@@ -144,9 +144,9 @@ func (u Updater) prepare(ctx context.Context, w *workload, p plan) (map[string]s
 	return images, nil
 }
 
-// confirm lets every connected node that can run the workload look a target up in the registry. Nodes fetch an image with a
-// digest from each other, so the word of one node could put that node's own image on the others. One witness is not enough,
-// since the holder of a join token can add nodes under any name.
+// confirm lets two nodes look a target up in the registry, if the workload can run on two. Nodes fetch an image with a
+// digest from each other, so the word of one node could put that node's own image on the others. Either of the two nodes
+// may be the node that has reported the target. The second is the oldest, since the holder of a join token can add nodes.
 func (u Updater) confirm(ctx context.Context, w *workload, t target, pin bool, first string) error {
 	isFirst := func(name string) bool { return name == first }
 	others, absent := u.possibleNodes(w)
@@ -164,7 +164,11 @@ func (u Updater) confirm(ctx context.Context, w *workload, t target, pin bool, f
 	if pin { // the tag has left the digest
 		name += "@" + t.digest
 	}
-	for _, node := range append(others, first) {
+	asked := []string{first}
+	if len(others) > 0 {
+		asked = []string{others[0], first}
+	}
+	for _, node := range asked {
 		answer := u.newPass(nil).resolve(ctx, t.image, name, w.credentials(), instance{node: node, namespace: w.key.Namespace})
 		switch {
 		case answer.failure != nil:
