@@ -6,10 +6,9 @@ import (
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
-// On a port that also serves Ingresses, a name goes either to the Ingresses or to a listener, and any namespace can change that choice
-// by claiming the name. The chosen side may then have only a wide rule for a request that the other side protects.
 var errHiddenProtection = errors.New("a more specific, protected route or Ingress of the namespace does not get this host")
 
 // tenant is a namespace on a Gateway.
@@ -34,8 +33,10 @@ func (t *table) addProtected(h *host) {
 	}
 }
 
-// bypassesProtection reports whether the chosen route takes the request from a more specific route of its own namespace that has
-// another protection. The routes of other namespaces do not count, or they could close any host.
+// bypassesProtection reports whether the chosen route lacks a protection that a more specific route of its namespace has for the
+// request. On a port that also serves Ingresses, a name goes either to the Ingresses or to a listener, and any namespace can change
+// that choice by claiming the name. The chosen side may then have only a wide rule for a request that the other side protects.
+// The routes of other namespaces do not count, or they could close any host.
 func (s *selection) bypassesProtection() bool {
 	r := s.route
 	if s.port == nil || !s.port.ServesIngresses() {
@@ -46,8 +47,14 @@ func (s *selection) bypassesProtection() bool {
 	}
 	var m meter
 	isBypassed := func(other *route) bool {
-		protectsOtherwise := other.Source.Namespace == r.Source.Namespace && other.protects() && !r.protectsLike(other)
-		return protectsOtherwise && other.matchesAnyReading(s.req.path, &m) && other.outranks(r, &m)
+		if other.Source.Namespace != r.Source.Namespace || !other.protects() || r.protectsLike(other) {
+			return false
+		}
+		if m.exhausted() || !other.matchesAnyReading(s.req.path, &m) || !other.outranks(r, &m) {
+			return false
+		}
+		m.used += other.protectionSize()
+		return other.refusesAll() || !r.HasProtectionsOf(other.Route)
 	}
 	for _, h := range s.hiddenHosts(r.Source.Namespace) {
 		if h != nil && slices.ContainsFunc(h.allRoutes(), isBypassed) {
@@ -79,7 +86,22 @@ func (r *route) outranks(other *route, m *meter) bool {
 		return len(r.host) > len(other.host)
 	}
 	isDefaultBackend := other.Match == ""
-	return isDefaultBackend || !r.matches(other.path, m)
+	isOnlyExact := r.Match == routing.Exact && other.Match != routing.Exact
+	coversOther := r.matches(other.path, m) // an expression counts as its text, which begins with its fixed part
+	return isDefaultBackend || isOnlyExact || !coversOther
+}
+
+// protectionSize returns the steps for comparing the route's protections.
+func (r *route) protectionSize() int {
+	const stepsPerEntry = 64
+	entries := len(r.Allow) + len(r.Deny)
+	if r.BasicAuth != nil {
+		entries += len(r.BasicAuth.Users)
+	}
+	if r.ExternalAuth != nil {
+		entries += len(r.ExternalAuth.Addresses)
+	}
+	return entries * stepsPerEntry
 }
 
 // matchesAnyReading reports whether a backend could take a path for one of the route's. It ignores the route's conditions.

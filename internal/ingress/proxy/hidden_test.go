@@ -42,6 +42,20 @@ func TestChoiceOfASideBypassesNoProtection(t *testing.T) {
 	addIngresses("app.test", private(ingress("/both")), ingress("/admin/logo"), ingress("/"))
 	p.host(1, "", "app.test", private(route("/both")), private(route("/admin")), foreign(private(route("/shop"))), route("/api"))
 
+	exact := private(route("/status"))
+	exact.Match = routing.Exact
+	addIngresses("exact.test", ingress("/status"))
+	p.host(1, "", "exact.test", exact)
+
+	// The Ingress has the route's allow list, as from their Gateway, and more.
+	stricter := private(ingress("/"))
+	stricter.Deny = networks("192.0.2.9/32")
+	addIngresses("stricter.test", stricter)
+	p.host(1, "", "stricter.test", private(route("/hook")))
+
+	p.port(3, "home", 9090, "HTTP")
+	p.host(3, "", "app.test", private(route("/metrics")))
+
 	p.apply()
 	b.client = b.clientAt(1, false, nil)
 	for target, want := range map[string]string{
@@ -55,6 +69,10 @@ func TestChoiceOfASideBypassesNoProtection(t *testing.T) {
 		"app.test/admin/logo":      "ingress",
 		"app.test/both":            "403",
 		"app.test/shop":            "ingress",
+		"app.test/metrics":         "ingress",
+		"exact.test/status":        "503",
+		"exact.test/status/x":      "ingress",
+		"stricter.test/hook":       "403",
 		"app.test/api":             "ingress",
 	} {
 		equal(t, target, b.get("http://"+target).result(), want)

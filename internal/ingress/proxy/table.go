@@ -27,7 +27,7 @@ type table struct {
 	endpoints map[destination]*endpoint // backends share them
 	ports     map[uint16]*port
 	routed    map[string]byName[host] // the hosts on all ports of each Gateway that also serves Ingresses, except AnyHost
-	protected map[tenant]byName[host] // the protected routes on the ports of those Gateways
+	protected map[tenant]byName[host] // the protected routes on the ports that also serve Ingresses
 	gateways  map[routing.Source]bool
 	policies  map[*routing.BackendTLS]bool
 	metrics   map[routeLabels]*routeMetrics // routes with the same labels share them
@@ -101,8 +101,9 @@ func newTable(cfg routing.Config, old *table) *table {
 // addHosts adds the ports, and the hosts of their listeners and of the Ingresses.
 func (t *table) addHosts(old *table) {
 	type place struct {
-		gateway string
-		hosts   byName[host]
+		gateway   string
+		hosts     byName[host]
+		ingresses bool // the port serves them too
 	}
 	places := map[string]place{} // by the start of the hosts' keys
 	for podPort, spec := range t.config.Ports {
@@ -113,7 +114,7 @@ func (t *table) addHosts(old *table) {
 			t.routed[p.gateway] = byName[host]{}
 		}
 		for _, l := range p.listeners {
-			places[routing.HostKey(podPort, l.Hostname, "")] = place{p.gateway, l.hosts}
+			places[routing.HostKey(podPort, l.Hostname, "")] = place{p.gateway, l.hosts, spec.ServesIngresses()}
 		}
 	}
 	for key, spec := range t.config.Hosts {
@@ -134,11 +135,11 @@ func (t *table) addHosts(old *table) {
 			continue
 		}
 		at.hosts.add(name, h)
-		if routed := t.routed[at.gateway]; routed != nil {
+		if routed := t.routed[at.gateway]; routed != nil && name != routing.AnyHost {
+			routed.add(name, h)
+		}
+		if at.ingresses {
 			t.addProtected(h)
-			if name != routing.AnyHost {
-				routed.add(name, h)
-			}
 		}
 	}
 }

@@ -182,9 +182,10 @@ func (b *gatewayBuilder) addListenerRoute(r *route, shared *routing.Route) {
 			}
 			continue
 		}
-		b.warnOfHiddenProtection(r, p, candidates)
+		placed := b.placed(r, p, candidates)
+		b.warnOfHiddenProtection(r, p, placed)
 		h := b.listeners[p.listener].host(p.host)
-		for _, c := range b.placed(r, p, candidates) {
+		for _, c := range placed {
 			h.candidates = append(h.candidates, c)
 			protected = protected || hasProtection(c.Route)
 			unprotected = unprotected || !hasProtection(c.Route)

@@ -63,10 +63,14 @@ func TestAuthURLWithoutConsentCausesNoPolicy(t *testing.T) {
 	c.put("namespaces", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "b", Labels: map[string]string{projects.ProjectLabel: "b"}}})
 	c.service("b/sso", composeService)
 	c.ingress("a/x", "x/ web", "auth-url: http://sso.b.svc:9091/")
-	for _, to := range c.compile().Connections {
+	r := c.compile()
+	for _, to := range r.Connections {
 		if to.ToProject {
 			t.Errorf("got a connection to %s/%s", to.Service.Namespace, to.Service.Name)
 		}
+	}
+	if route := r.Config.Hosts["x"].Routes[0]; route.Unavailable != "" {
+		t.Errorf("the route is refused: %s", route.Unavailable)
 	}
 }
 

@@ -13,6 +13,8 @@ func TestProtectedRouteBehindAnIngressHasAProblem(t *testing.T) {
 	c.expectProblems(c.settle())
 	c.remove("a/admin")
 	c.expectProblems(c.settle(), `HTTPRoute a/admin: the protected path "x/admin" is not served`)
+	c.ingress("a/www", "x/ web", "allowlist-source-range: 10.0.0.0/8")
+	c.expectProblems(c.settle())
 	c.remove("a/www")
 	c.expectProblems(c.settle())
 }

@@ -166,7 +166,8 @@ func TestRepeatedGuestsCountForTheLimit(t *testing.T) {
 	for i := range 10 {
 		c.ingress(fmt.Sprint("a/", i), append(parts, shareHosts+": "+strings.Join(guests, ","))...)
 	}
-	if !slices.ContainsFunc(c.compiler.Compile(c).Problems, func(p Problem) bool { return p.Reason == reasonLimit }) {
+	notShared := func(p Problem) bool { return strings.Contains(p.Message, "is not shared: "+tooLarge) }
+	if !slices.ContainsFunc(c.compiler.Compile(c).Problems, notShared) {
 		t.Error("the Ingresses reach no limit")
 	}
 }
