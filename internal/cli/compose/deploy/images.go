@@ -32,8 +32,8 @@ type need struct {
 	buildable bool
 	// pull and build say how the node gets the image. With both, it is built if the pull fails.
 	pull, build bool
-	// foreign means that the node has an image with this name, which the project has not built.
-	foreign bool
+	// present means that the node has an image with this name already.
+	present bool
 }
 
 // imagePlan is the part of a plan that finds, pulls and builds the images.
@@ -105,7 +105,7 @@ func (p *imagePlan) findImages(ctx context.Context) ([]need, Refusals, error) {
 	for _, n := range p.needs() {
 		_, present := p.present[n.image]
 		n.pull, n.build = p.howToGet(n, present)
-		n.foreign = present && !slices.Contains(p.record.Built, n.image)
+		n.present = present
 		switch {
 		case n.build && !n.pull && p.Engine.Program == "":
 			refusals.add("services.%s.build: %v; install one, or build the image %s elsewhere and load it with `wherry image import`",
@@ -220,9 +220,6 @@ func (p *imagePlan) build(ctx context.Context, n need) (translate.Image, error) 
 		return translate.Image{}, fmt.Errorf("build service %s: %w", n.service.Name, err)
 	}
 	p.out.printf(" Image %s  Built", n.image)
-	if !slices.Contains(p.record.Built, n.image) {
-		p.record.Built = append(p.record.Built, n.image)
-	}
 	return p.inspect(ctx, n.image, wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED, func(string) {})
 }
 

@@ -46,8 +46,6 @@ type record struct {
 	Update *unconfirmed `json:"update,omitempty"`
 	// Filling lists the claims whose import has begun, and that no pod has used. They may be older than their source.
 	Filling []string `json:"filling,omitempty"`
-	// Built lists the names of the images that the project has built.
-	Built []string `json:"built,omitempty"`
 	// Uploaded has the times at which claims were filled from bind mounts, and Pulled the times at which images with a
 	// pull_policy such as daily were pulled.
 	Uploaded map[string]time.Time `json:"uploaded,omitempty"`

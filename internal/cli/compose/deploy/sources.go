@@ -112,8 +112,22 @@ func (p *accessPlan) buildAccess(n need) []access {
 	for _, argument := range arguments {
 		all = append(all, access{service: name, text: fmt.Sprintf("a build on this machine with %q", argument)})
 	}
-	if n.service.Image != "" || n.foreign { // the file chooses the default name too
-		all = append(all, access{service: name, text: fmt.Sprintf("a build that becomes the image %q of all that name it", n.image)})
+	replacesForeignImage := n.present && p.needsConsent(nameAccess(n)) // the file chooses the default name too
+	if n.service.Image != "" || replacesForeignImage {
+		all = append(all, nameAccess(n))
 	}
 	return all
+}
+
+func nameAccess(n need) access {
+	return access{service: n.service.Name, text: fmt.Sprintf("a build that becomes the image %q of all that name it", n.image)}
+}
+
+// grantNames lets later builds replace the images that the project has just built.
+func (p *accessPlan) grantNames(built []need) {
+	for _, n := range built {
+		if grant, ok := p.grantOf(nameAccess(n)); ok && n.build && !slices.Contains(p.record.Granted, grant) {
+			p.record.Granted = append(p.record.Granted, grant)
+		}
+	}
 }

@@ -142,6 +142,7 @@ func (p *plan) complete(ctx context.Context) error {
 		if err := p.images.getImages(ctx, pending); err != nil {
 			return err
 		}
+		p.access.grantNames(pending)
 		if err := p.check(ctx, nil); err != nil {
 			return err
 		}
