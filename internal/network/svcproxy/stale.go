@@ -18,15 +18,16 @@ type route struct {
 // the kernel keeps sending it to a removed endpoint, or keeps bypassing a new service. Session
 // affinity likewise keeps a client on a removed endpoint.
 type stale struct {
-	gone   map[route]bool    // UDP
-	opened map[frontend]bool // UDP, now served; the value says whether the port is guarded
-	sticky map[route]bool    // session affinity
+	gone    map[route]bool    // UDP
+	opened  map[frontend]bool // UDP, now served
+	guarded map[frontend]bool // UDP, now served and in setPublishedUDP
+	sticky  map[route]bool    // session affinity
 	// all is set after a restart, when the previous rules are not known.
 	all bool
 }
 
 func newStale() stale {
-	return stale{gone: make(map[route]bool), opened: make(map[frontend]bool), sticky: make(map[route]bool)}
+	return stale{gone: map[route]bool{}, opened: map[frontend]bool{}, guarded: map[frontend]bool{}, sticky: map[route]bool{}}
 }
 
 func (s *stale) compare(old, now []target) {
@@ -38,8 +39,10 @@ func (s *stale) compare(old, now []target) {
 		present[t.frontend] = t
 	}
 	served := make(map[frontend]bool, len(old))
+	guarded := make(map[frontend]bool, len(old))
 	for _, t := range old {
 		served[t.frontend] = len(t.reachable()) > 0
+		guarded[t.frontend] = served[t.frontend] && !t.unguarded
 		if t.proto != UDP && t.sticky == 0 {
 			continue
 		}
@@ -53,8 +56,14 @@ func (s *stale) compare(old, now []target) {
 		}
 	}
 	for _, t := range now {
-		if t.proto == UDP && len(t.reachable()) > 0 && !served[t.frontend] {
-			s.opened[t.frontend] = !t.unguarded
+		if t.proto != UDP || len(t.reachable()) == 0 {
+			continue
+		}
+		if !served[t.frontend] {
+			s.opened[t.frontend] = true
+		}
+		if !t.unguarded && !guarded[t.frontend] {
+			s.guarded[t.frontend] = true
 		}
 	}
 }
@@ -81,8 +90,11 @@ func (s *stale) merge(o stale) {
 	for k := range o.gone {
 		s.gone[k] = true
 	}
-	for k, guarded := range o.opened {
-		s.opened[k] = s.opened[k] || guarded
+	for k := range o.opened {
+		s.opened[k] = true
+	}
+	for k := range o.guarded {
+		s.guarded[k] = true
 	}
 	for k := range o.sticky {
 		s.sticky[k] = true
@@ -94,13 +106,12 @@ func (s *stale) drops(c link.Connection) bool {
 	if c.Protocol != uint8(UDP) {
 		return false
 	}
-	if source, masqueraded := masqueradedAs(c); masqueraded && s.opened[source] {
+	if source, masqueraded := masqueradedAs(c); masqueraded && s.guarded[source] {
 		return true
 	}
 	at := frontend{addr: c.Destination.Addr(), proto: UDP, port: c.Destination.Port()}
 	if c.Server == c.Destination {
-		_, opened := s.opened[at]
-		return opened
+		return s.opened[at]
 	}
 	return s.gone[route{at, c.Server}]
 }

@@ -109,7 +109,7 @@ func presize(c *nft.Changes) {
 
 // clear removes stale connections and session affinities from the kernel.
 func (t *table) clear(ctx context.Context) error {
-	if t.pending.all || len(t.pending.gone)+len(t.pending.opened) > 0 {
+	if t.pending.all || len(t.pending.gone)+len(t.pending.opened)+len(t.pending.guarded) > 0 {
 		drops := t.pending.drops
 		if t.pending.all {
 			drops = t.state.misdirected()
@@ -120,6 +120,7 @@ func (t *table) clear(ctx context.Context) error {
 		t.pending.all = false
 		clear(t.pending.gone)
 		clear(t.pending.opened)
+		clear(t.pending.guarded)
 	}
 	if len(t.pending.sticky) > 0 {
 		set := fixedSet(t.family, setAffinity)
