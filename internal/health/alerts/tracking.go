@@ -21,7 +21,7 @@ const (
 	// maxTracked limits the tracked problems. Further problems wait until others have ended, unless
 	// they belong to no namespace.
 	maxTracked = 500
-	// maxPerShare keeps one namespace from using up maxTracked.
+	// maxPerShare keeps one namespace from using up maxTracked; see problems.Problem.Share.
 	maxPerShare = maxTracked / 10
 )
 
