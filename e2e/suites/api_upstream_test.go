@@ -55,6 +55,12 @@ func withUpstream(t *testing.T) serverPair {
 	config.Host, config.Insecure, config.CAData = "https://127.0.0.1:8443", true, nil
 	p.upstream = connect()
 	server.Prints(t, "Serving securely")
+	harness.Eventually(t, func() error { // the server loads the clients' CA after it has begun to serve
+		if got := p.upstream.do(t, request{http.MethodGet, definitionsPath, "json", ""}); got.Code != http.StatusOK {
+			return fmt.Errorf("the upstream server answers %v", got)
+		}
+		return nil
+	})
 	return p
 }
 
