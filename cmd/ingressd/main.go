@@ -15,6 +15,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/daemon"
@@ -54,6 +55,11 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	var machine syscall.Sysinfo_t
+	if err := syscall.Sysinfo(&machine); err != nil {
+		return fmt.Errorf("read the size of the memory: %w", err)
+	}
+	memory := int64(machine.Totalram) * int64(machine.Unit)
 	if os.Getenv("GOGC") == "" {
 		go daemon.TuneHeap(ctx, daemon.HeapConfig{Percent: 50, Headroom: 6 << 20, Every: 5 * time.Second, Rest: 2 << 20})
 	}
@@ -61,7 +67,7 @@ func run(ctx context.Context) error {
 	log.Info("starting", "version", version)
 	port := func(n int) string { return fmt.Sprint(":", n) }
 	return ingress.Run(ctx, ingress.Config{
-		API: api, Key: key, StateDir: routing.StateDir,
+		API: api, Key: key, StateDir: routing.StateDir, MaxHeap: min(max(memory/16, 128<<20), 1<<30),
 		HTTP: port(routing.HTTPPort), HTTPS: port(routing.HTTPSPort), DNS: port(routing.DNSPort), Status: port(routing.StatusPort),
 		Log: log, AccessLog: os.Stdout, Registry: telemetry.NewRegistry(routing.Name, version),
 	})

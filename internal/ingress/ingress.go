@@ -34,6 +34,8 @@ type Config struct {
 	StateDir string
 	// HTTP, HTTPS, DNS and Status are the addresses to listen on, as HOST:PORT. The ports of Gateways get the host of HTTP.
 	HTTP, HTTPS, DNS, Status string
+	// MaxHeap is the size of the heap, in bytes, above which the proxy closes connections. 0 means no limit.
+	MaxHeap int64
 
 	Log       *slog.Logger
 	AccessLog io.Writer
@@ -59,7 +61,7 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	certificates := certs.New(certs.Config{API: cfg.API, State: state, Log: cfg.Log, Registry: cfg.Registry})
 	requests := proxy.New(proxy.Config{
-		Log: cfg.Log, AccessLog: cfg.AccessLog, Registry: cfg.Registry, Key: cfg.Key, Certificates: certificates,
+		Log: cfg.Log, AccessLog: cfg.AccessLog, Registry: cfg.Registry, Key: cfg.Key, Certificates: certificates, MaxHeap: cfg.MaxHeap,
 		Listen: func(podPort uint16) (net.Listener, error) {
 			return new(net.ListenConfig).Listen(context.WithoutCancel(ctx), "tcp", net.JoinHostPort(host, strconv.Itoa(int(podPort))))
 		},

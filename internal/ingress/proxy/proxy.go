@@ -33,6 +33,8 @@ type Config struct {
 	Registry prometheus.Registerer
 	// Key makes the values of affinity cookies, and the seals of requests to auth-url. All replicas must have the same key.
 	Key []byte
+	// MaxHeap is as in server.Server.
+	MaxHeap int64
 	// Listen opens a pod port of a Gateway. Listen and Certificates are needed only if a routing.Config has Ports.
 	Listen       func(podPort uint16) (net.Listener, error)
 	Certificates Certificates
@@ -86,6 +88,7 @@ func New(cfg Config) *Proxy {
 		mirrors: mirrors{slots: quota.New(maxMirrored), cancels: map[*http.Request]context.CancelFunc{}},
 		wait:    waits{connect: connectTimeout, handshake: handshakeTimeout, auth: authTimeout},
 	}
+	p.server.MaxHeap = cfg.MaxHeap
 	p.sockets = sockets{proxy: p, listen: cfg.Listen, byPort: map[portID]*server.Socket{}}
 	p.table.Store(&table{})
 	if cfg.Registry != nil {

@@ -35,6 +35,8 @@ func (l *listener) Accept() (net.Conn, error) {
 }
 
 func (s *Server) track(c *conn) {
+	c.evicted = make(chan struct{})
+	s.awaitMemory(c)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conns == nil {
@@ -61,6 +63,9 @@ type conn struct {
 	start          string // the first bytes, up to the length of clientPreface
 	http2          atomic.Bool
 	received, sent frames
+
+	evicted   chan struct{} // closed by evict
+	isEvicted bool          // only for Server.reclaim
 
 	// Guarded by server.unfinished.mu.
 	dropped bool
@@ -103,6 +108,9 @@ func (c *conn) Read(p []byte) (int, error) {
 		}
 	}
 	n, err := c.Conn.Read(p)
+	if n > 0 { // before net/http parses the bytes
+		c.server.awaitMemory(c)
+	}
 	c.scanReceived(p[:n])
 	n = c.framing.scan(p[:n])
 	if n == 0 && c.framing.state == refused {

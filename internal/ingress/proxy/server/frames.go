@@ -155,6 +155,12 @@ func (u *unfinished) fullestLocked() (fullest *conn) {
 	return fullest
 }
 
+func (u *unfinished) count(c *conn) int {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return len(u.conns[c])
+}
+
 func (u *unfinished) finish(c *conn, stream uint32) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -43,6 +43,10 @@ type Port struct {
 
 // Server serves ports. Its zero value is ready, and serves once.
 type Server struct {
+	// MaxHeap is the size of the process's heap, in bytes, above which the server closes connections. 0 means no limit.
+	MaxHeap int64
+
+	guard              heapGuard
 	draining           atomic.Bool
 	handlers           atomic.Int64 // that are running
 	streams            streams      // of the Ports
@@ -77,6 +81,7 @@ func (s *Server) Serve(ctx context.Context, logger *slog.Logger, ports ...Port) 
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 
+	s.guard.log = logger
 	s.startSockets(requests, logger)
 	servers := make([]*http.Server, len(ports))
 	errs := make([]error, len(ports))

@@ -1,0 +1,97 @@
+package server
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit"
+)
+
+// memoryBed is a server whose heap has one byte for each connection, and a number of further bytes.
+type memoryBed struct {
+	*testing.T
+	server  *Server
+	address string
+	further atomic.Int64
+}
+
+func newMemoryBed(t *testing.T, maxHeap int64) *memoryBed {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := &memoryBed{T: t, server: &Server{MaxHeap: maxHeap}, address: l.Addr().String()}
+	b.server.guard.size = func() int64 { return int64(b.server.Connections()) + b.further.Load() }
+	served := make(chan error)
+	go func() {
+		served <- b.server.Serve(t.Context(), slog.New(slog.DiscardHandler), Port{Listener: l, Handler: http.NotFoundHandler()})
+	}()
+	t.Cleanup(func() {
+		if err := <-served; err != nil {
+			t.Error(err)
+		}
+	})
+	return b
+}
+
+// connect returns a function that sends a request over one connection.
+func (b *memoryBed) connect(from string) (ask func() error) {
+	c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}).DialContext(b.Context(), "tcp", b.address)
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.Cleanup(func() { c.Close() })
+	answers := bufio.NewReader(c)
+	return func() error {
+		if _, err := fmt.Fprint(c, "HEAD / HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
+			return err
+		}
+		response, err := http.ReadResponse(answers, &http.Request{Method: http.MethodHead})
+		if err != nil {
+			return err
+		}
+		return response.Body.Close()
+	}
+}
+
+func TestFullHeapClosesConnectionsOfTheBusiestClient(t *testing.T) {
+	const flood = 90
+	b := newMemoryBed(t, flood+1)
+	honest := b.connect("127.0.0.2")
+	for range flood {
+		if err := b.connect("127.0.0.3")(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	b.further.Store(1)
+	testkit.Eventually(t, time.Minute, func() error {
+		if err := honest(); err != nil {
+			t.Fatal("the honest client has lost its connection:", err)
+		}
+		if n := b.server.Connections(); n > flood {
+			return fmt.Errorf("%d connections are open", n)
+		}
+		return nil
+	})
+}
+
+func TestLargeHeapWithoutConnectionsStopsNoService(t *testing.T) {
+	b := newMemoryBed(t, 100)
+	b.further.Store(1000)
+	testkit.Eventually(t, time.Minute, func() error {
+		if err := b.connect("127.0.0.2")(); err != nil {
+			return err
+		}
+		if b.server.guard.floor.Load() == 0 {
+			return errors.New("the limit has not risen")
+		}
+		return nil
+	})
+}
