@@ -50,7 +50,11 @@ func (s *selection) bypassesProtection() bool {
 		if other.Source.Namespace != r.Source.Namespace || !other.protects() || r.protectsLike(other) {
 			return false
 		}
-		if m.exhausted() || !other.matchesAnyReading(s.req.path, &m) || !other.outranks(r, &m) {
+		if m.exhausted() || !other.matchesAnyReading(s.req.path, &m) {
+			return false
+		}
+		winsTie := s.listener != nil && other.host == r.host // the Ingresses would have the name, but for a more specific host
+		if !winsTie && !other.outranks(r, &m) {
 			return false
 		}
 		m.used += other.protectionSize()

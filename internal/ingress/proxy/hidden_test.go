@@ -38,6 +38,10 @@ func TestChoiceOfASideBypassesNoProtection(t *testing.T) {
 	p.host(1, "", "taken.ingresses.example", foreign(route("/unused")))
 	p.host(1, "", "own.ingresses.example", route("/"))
 
+	addIngresses("*.moving.example", private(ingress("/")))
+	p.host(1, "", "*.moving.example", route("/"))
+	p.host(1, "", "taken.moving.example", foreign(route("/unused")))
+
 	// A part of an application has moved to routes.
 	addIngresses("app.test", private(ingress("/both")), ingress("/admin/logo"), ingress("/"))
 	p.host(1, "", "app.test", private(route("/both")), private(route("/admin")), foreign(private(route("/shop"))), route("/api"))
@@ -67,6 +71,7 @@ func TestChoiceOfASideBypassesNoProtection(t *testing.T) {
 		"app.test/admin;x":         "503",
 		"app.test/admin%2Fusers":   "503",
 		"app.test/admin/logo":      "ingress",
+		"taken.moving.example/":    "503",
 		"app.test/both":            "403",
 		"app.test/shop":            "ingress",
 		"app.test/metrics":         "ingress",
