@@ -24,8 +24,9 @@ type HealthCheck struct {
 }
 
 const (
-	healthTimeout        = 10 * time.Second
-	maxHealthConnections = 64 // of each port
+	healthTimeout           = 10 * time.Second
+	maxHealthConnections    = 64 // of each port
+	maxAllHealthConnections = 128
 )
 
 // healthPorts serves health checks as kube-proxy does.
@@ -33,6 +34,7 @@ type healthPorts struct {
 	netNS    string
 	open     map[uint16]*healthPort
 	problems []Problem
+	pool     connlimit.Pool
 	// addresses has the addresses that serve node ports.
 	addresses atomic.Pointer[[]netip.Addr]
 }
@@ -95,7 +97,7 @@ func (h *healthPorts) listen(port uint16, answer *healthAnswer) (*healthPort, er
 	p.answer.Store(answer)
 	go func() {
 		defer close(p.done)
-		_ = p.server.Serve(connlimit.Listener(l, maxHealthConnections)) // returns when apply closes it
+		_ = p.server.Serve(h.pool.Listener(l, maxHealthConnections, maxAllHealthConnections)) // returns when apply closes it
 	}()
 	return p, nil
 }
