@@ -97,6 +97,7 @@ func (s *State) track(current []problems.Problem) {
 		case p.Silenced:
 			delete(s.Problems, id)
 		case s.Problems[id] != nil:
+			s.moveToShare(id, p, perShare)
 		case withinTotal && perShare[share] < maxPerShare:
 			s.Problems[id] = &tracked{Share: share}
 			perShare[share]++
@@ -105,6 +106,23 @@ func (s *State) track(current []problems.Problem) {
 			ended[share] = ended[share][1:]
 			s.Problems[id] = &tracked{Share: share}
 		}
+	}
+}
+
+// moveToShare keeps a tracked problem in its present share. Otherwise a tenant could fill the share of the problems that affect
+// another namespace with problems that have done so for a moment.
+func (s *State) moveToShare(id string, p problems.Problem, perShare map[string]int) {
+	t := s.Problems[id]
+	share := p.Share()
+	switch {
+	case t.Share == share:
+	case perShare[share] < maxPerShare:
+		perShare[t.Share]--
+		perShare[share]++
+		t.Share = share
+	case !p.AffectsOthers():
+		perShare[t.Share]--
+		delete(s.Problems, id)
 	}
 }
 

@@ -2,6 +2,7 @@ package alerts
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -102,6 +103,22 @@ func TestEndedProblemsLeaveRoomForNewProblems(t *testing.T) {
 	}
 	if got := s.Problems[idOf(next)]; got == nil || got.Alert == nil || len(s.Problems) != maxPerShare {
 		t.Errorf("the new problem is %+v among %d, want an alert among %d", got, len(s.Problems), maxPerShare)
+	}
+}
+
+func TestFormerCausesDisplaceNoAlertAboutAnotherNamespace(t *testing.T) {
+	s := State{Problems: map[string]*tracked{}}
+	var all []*problems.Finding
+	for i := range 3 * maxPerShare {
+		cause := finding("eve", fmt.Sprint(i))
+		outage := finding("shop", "web")
+		outage.Parent = cause
+		all = append(all, cause)
+		s.observe(reportOf(append(slices.Clip(all), outage)...), testGrace, noon, unchecked)
+		if s.Problems[idOf(cause)] == nil {
+			t.Fatalf("cause %d of the outage is not tracked", i)
+		}
+		s.observe(reportOf(all...), testGrace, noon, unchecked)
 	}
 }
 

@@ -11,11 +11,14 @@ import (
 // cause any number of problems of volumes, which must not displace those of machines.
 // A problem that affects another namespace has a share apart, which the problems within its own namespace cannot fill.
 func (p Problem) Share() string {
-	if p.foreign != nil {
+	if p.AffectsOthers() {
 		return scopeOf(p.Root) + " " + scopeOf(p.foreign)
 	}
 	return scopeOf(p.Root)
 }
+
+// AffectsOthers reports whether a problem in a namespace has a consequence outside that namespace.
+func (p Problem) AffectsOthers() bool { return p.foreign != nil }
 
 func scopeOf(f *Finding) string { return cmp.Or(f.Namespace, "/"+f.Resource) }
 
