@@ -2,6 +2,7 @@ package nodeservice
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -43,6 +44,9 @@ func (s Images) InspectImage(r *internalv1.NodeInspectImageRequest, stream inter
 		ref = img.ID // another pull may move the tag
 	}
 	d, err := s.Store.Inspect(ref)
+	if errors.Is(err, apierr.ErrNotFound) && s.Store.Awaits(ref) { // the name is not free
+		return apierr.New(apierr.ErrConflict, "%s is an imported image, which no node can provide now", ref)
+	}
 	if err != nil || r.GetValidateOnly() {
 		return s.failed(err)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -75,7 +76,7 @@ func TestInspectionPullsLikeAPod(t *testing.T) {
 	})
 	progress := sync.OnceFunc(func() { close(reported) })
 	login := [][]byte{fmt.Appendf(nil, `{"auths":{%q:{"username":"me","password":"pass"}}}`, host)}
-	s := Images{Store: store, Changed: wake.New()}
+	s := Images{Store: store, Changed: wake.New(), Log: slog.New(slog.DiscardHandler)}
 	check := func(name string, pull wherryv1.ImagePull, logins [][]byte, user string, kind error) {
 		t.Helper()
 		stream := &inspection{t: t, progress: progress}
@@ -90,6 +91,10 @@ func TestInspectionPullsLikeAPod(t *testing.T) {
 		always  = wherryv1.ImagePull_IMAGE_PULL_ALWAYS
 	)
 	check("no pull", never, login, "", apierr.ErrNotFound)
+	id := "sha256:" + strings.Repeat("a", 64)
+	store.SetImports([]images.Import{{Name: host + "/app:1", ID: id, Manifest: id}})
+	check("an import that no node provides", never, nil, "", apierr.ErrConflict)
+	store.SetImports(nil)
 	check("no login", missing, nil, "", apierr.ErrUnauthorized)
 	check("a malformed login", missing, [][]byte{[]byte("{")}, "", apierr.ErrBadRequest)
 	check("the first pull", missing, login, "first", nil)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api/projects"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // decline makes the user answer no.
@@ -82,14 +83,28 @@ func TestHostileFileNeedsConsent(t *testing.T) {
 	}
 }
 
+// unreachableImports answers as a node does while the only node with an imported image is down.
+type unreachableImports struct{ nodeImages }
+
+func (unreachableImports) InspectImage(
+	context.Context, *wherryv1.InspectImageRequest, ...grpc.CallOption,
+) (grpc.ServerStreamingClient[wherryv1.InspectImageResponse], error) {
+	return nil, apierr.New(apierr.ErrConflict, "no node can provide the image")
+}
+
 func TestBuildOverAForeignImageNeedsConsent(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	w.Engine.Program = "/bin/false" // a build would fail with another error
-	w.ids["localhost/shop/web:latest"] = "imported"
-	w.decline()
-	w.refused(w.tryUp("services: {web: {build: ., pull_policy: build}}", UpOptions{}), "the answer was not yes")
-	w.printed(`becomes the image "localhost/shop/web:latest"`)
+	for _, unreachable := range []bool{false, true} {
+		w := newFixture(t)
+		w.Engine.Program = "/bin/false" // a build would fail with another error
+		w.ids["localhost/shop/web:latest"] = "imported"
+		if unreachable {
+			w.Images = unreachableImports{}
+		}
+		w.decline()
+		w.refused(w.tryUp("services: {web: {build: ., pull_policy: build}}", UpOptions{}), "the answer was not yes")
+		w.printed(`becomes the image "localhost/shop/web:latest"`)
+	}
 }
 
 func TestOrdinaryProjectNeedsNoConsent(t *testing.T) {

@@ -32,8 +32,8 @@ type need struct {
 	buildable bool
 	// pull and build say how the node gets the image. With both, it is built if the pull fails.
 	pull, build bool
-	// present means that the node has an image with this name already.
-	present bool
+	// taken means that the node has an image with this name already, or that the name is imported elsewhere in the cluster.
+	taken bool
 }
 
 // imagePlan is the part of a plan that finds, pulls and builds the images.
@@ -80,12 +80,19 @@ func (p *imagePlan) possibleBuilds() []need {
 // that is not available.
 func (p *imagePlan) findImages(ctx context.Context) ([]need, Refusals, error) {
 	var mu sync.Mutex
+	taken := map[string]bool{}
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(concurrency)
 	for _, n := range p.needs() {
 		g.Go(func() error {
 			image, err := p.inspect(ctx, n.image, wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED, func(string) {})
 			if errors.Is(err, apierr.ErrNotFound) || errors.Is(err, apierr.ErrBadRequest) { // the translation refuses a bad name
+				return nil
+			}
+			if errors.Is(err, apierr.ErrConflict) { // imported on a node that is down
+				mu.Lock()
+				defer mu.Unlock()
+				taken[n.image] = true
 				return nil
 			}
 			if err == nil && p.logins.mayLack(n.image) { // asks no registry if all pods may use the image
@@ -105,7 +112,7 @@ func (p *imagePlan) findImages(ctx context.Context) ([]need, Refusals, error) {
 	for _, n := range p.needs() {
 		_, present := p.present[n.image]
 		n.pull, n.build = p.howToGet(n, present)
-		n.present = present
+		n.taken = present || taken[n.image]
 		switch {
 		case n.build && !n.pull && p.Engine.Program == "":
 			refusals.add("services.%s.build: %v; install one, or build the image %s elsewhere and load it with `wherry image import`",

@@ -112,7 +112,7 @@ func (p *accessPlan) buildAccess(n need) []access {
 	for _, argument := range arguments {
 		all = append(all, access{service: name, text: fmt.Sprintf("a build on this machine with %q", argument)})
 	}
-	replacesForeignImage := n.present && p.needsConsent(nameAccess(n)) // the file chooses the default name too
+	replacesForeignImage := n.taken && p.needsConsent(nameAccess(n)) // the file chooses the default name too
 	if n.service.Image != "" || replacesForeignImage {
 		all = append(all, nameAccess(n))
 	}
