@@ -28,7 +28,7 @@ func newMemoryBed(t *testing.T, maxHeap int64) *memoryBed {
 		t.Fatal(err)
 	}
 	b := &memoryBed{T: t, server: &Server{MaxHeap: maxHeap}, address: l.Addr().String()}
-	b.server.guard.size = func() int64 { return int64(b.server.Connections()) + b.further.Load() }
+	b.server.guard.size = func() int64 { return b.unevicted() + b.further.Load() }
 	served := make(chan error)
 	go func() {
 		served <- b.server.Serve(t.Context(), slog.New(slog.DiscardHandler), Port{Listener: l, Handler: http.NotFoundHandler()})
@@ -39,6 +39,20 @@ func newMemoryBed(t *testing.T, maxHeap int64) *memoryBed {
 		}
 	})
 	return b
+}
+
+// unevicted counts a connection as gone as soon as it is evicted, so that no result depends on how fast it closes.
+func (b *memoryBed) unevicted() (n int64) {
+	b.server.mu.Lock()
+	defer b.server.mu.Unlock()
+	for c := range b.server.conns {
+		select {
+		case <-c.evicted:
+		default:
+			n++
+		}
+	}
+	return n
 }
 
 // connect returns a function that sends a request over one connection.
@@ -65,6 +79,9 @@ func TestFullHeapClosesConnectionsOfTheBusiestClient(t *testing.T) {
 	const flood = 90
 	b := newMemoryBed(t, flood+1)
 	honest := b.connect("127.0.0.2")
+	if err := honest(); err != nil {
+		t.Fatal(err)
+	}
 	for range flood {
 		if err := b.connect("127.0.0.3")(); err != nil {
 			t.Fatal(err)
