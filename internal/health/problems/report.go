@@ -31,11 +31,15 @@ type Report struct {
 	restores map[string]Restore
 }
 
-// continueFindings dates the findings whose beginning no object records: they keep their time from the previous report.
+// continueFindings gives a finding its time from the previous report if no object records its beginning, or if its time comes from
+// another namespace, which could renew that time for ever.
 func continueFindings(s *search) {
 	for _, f := range s.Findings {
+		if !f.Since.Equal(s.now) && !blamesOtherNamespace(f) {
+			continue
+		}
 		for _, old := range s.previous.of[f.Key] {
-			if f.Since.Equal(s.now) && old.Reason == f.Reason && old.Since.Before(s.now) {
+			if old.Reason == f.Reason && old.Since.Before(f.Since) {
 				f.Since = old.Since
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
@@ -89,6 +90,24 @@ func TestQuietCauseWithoutATimeBecomesAProblem(t *testing.T) {
 	}
 	if later.Previous != nil {
 		t.Error("the report retains the previous report")
+	}
+}
+
+func TestRenewedCauseBecomesAProblem(t *testing.T) {
+	var r *Report
+	for i := range 12 {
+		now := noon.Add(time.Duration(i) * patience)
+		snap, observed := brokenCluster(t, patchOf(`{`+idleWebhook+`,
+			young: {kind: Pod, spec: {nodeName: n1}, status: {phase: Pending}, metadata: {name: young, namespace: eve, labels: {app: hook},
+				creationTimestamp: "`+now.Add(-time.Second).Format(time.RFC3339)+`"}}}`))
+		observed.Previous = r
+		r = Find(snap, observed, now)
+		if got := loud(r, "eve"); i == 0 && got != "" {
+			t.Fatalf("a pod that has just started causes the problems %q", got)
+		}
+	}
+	if loud(r, "eve") == "" {
+		t.Error("the webhook has been down for long, and there is no problem")
 	}
 }
 
