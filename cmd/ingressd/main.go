@@ -67,7 +67,7 @@ func run(ctx context.Context) error {
 	log.Info("starting", "version", version)
 	port := func(n int) string { return fmt.Sprint(":", n) }
 	return ingress.Run(ctx, ingress.Config{
-		API: api, Key: key, StateDir: routing.StateDir, MaxHeap: min(max(memory/16, 128<<20), 1<<30),
+		API: api, Key: key, StateDir: routing.StateDir, MaxHeap: min(max(memory/8, 128<<20), 1<<30),
 		HTTP: port(routing.HTTPPort), HTTPS: port(routing.HTTPSPort), DNS: port(routing.DNSPort), Status: port(routing.StatusPort),
 		Log: log, AccessLog: os.Stdout, Registry: telemetry.NewRegistry(routing.Name, version),
 	})

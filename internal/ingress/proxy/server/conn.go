@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"net"
@@ -9,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 )
 
 type listener struct {
@@ -64,8 +67,7 @@ type conn struct {
 	http2          atomic.Bool
 	received, sent frames
 
-	evicted   chan struct{} // closed by evict
-	isEvicted bool          // only for Server.reclaim
+	evicted chan struct{} // closed by evict
 
 	// Guarded by server.unfinished.mu.
 	dropped bool
@@ -75,6 +77,14 @@ type conn struct {
 
 // connKey is the key of the conn in a request's context.
 type connKey struct{}
+
+// connContext returns the context of a connection's requests, which ends when the socket is closed. With HTTP/1, net/http notices
+// that only while it reads, so a request that waits for its backend would outlive an evicted connection.
+func connContext(ctx context.Context, c net.Conn) context.Context {
+	ctx, cancel := context.WithCancel(ctx)
+	connlimit.AfterClose(c.(*conn).socket, cancel)
+	return context.WithValue(ctx, connKey{}, c)
+}
 
 // ServerName returns the name, in lower case, for which a request's client asked in the TLS handshake. It reports false
 // if the request did not come over TLS.

@@ -17,6 +17,8 @@ const (
 	heapCheckEvery = 20 * time.Millisecond
 	// teardown is the time that net/http gets to drop the memory of closed connections.
 	teardown = 50 * time.Millisecond
+	// maxClosing limits the wait for the handlers of evicted connections.
+	maxClosing = time.Second
 )
 
 // heapGuard closes connections while the heap is too large. The limits on connections and requests alone allow gigabytes: net/http
@@ -46,15 +48,18 @@ func (g *heapGuard) heap() int64 {
 	return liveHeap()
 }
 
-func (s *Server) heapIsFull() bool {
+// checkHeap reports whether the heap exceeds its limit. It lowers the floor if the heap has shrunk below it.
+func (s *Server) checkHeap() (full bool) {
+	floor := s.guard.floor.Load()
 	heap := s.guard.heap()
-	floor := min(s.guard.floor.Load(), heap)
-	s.guard.floor.Store(floor)
+	if heap < floor {
+		s.guard.floor.CompareAndSwap(floor, heap)
+	}
 	return heap > floor+s.MaxHeap
 }
 
 // awaitMemory starts reclaim if the heap is full, and pauses a connection until reclaim has ended or has closed the connection.
-// New connections pause too, before reclaim can see them, so that it ends.
+// A new connection pauses before it is tracked, so reclaim runs out of connections in the end.
 func (s *Server) awaitMemory(c *conn) {
 	if s.MaxHeap == 0 {
 		return
@@ -64,7 +69,7 @@ func (s *Server) awaitMemory(c *conn) {
 	last := g.checked.Load()
 	isDue := now-last > int64(heapCheckEvery) || now < last
 	checks := isDue && g.checked.CompareAndSwap(last, now)
-	if checks && g.reclaimed.Load() == nil && s.heapIsFull() {
+	if checks && g.reclaimed.Load() == nil && s.checkHeap() {
 		if done := make(chan struct{}); g.reclaimed.CompareAndSwap(nil, &done) {
 			go s.reclaim(done) // the caller's goroutine would keep its own connection's memory alive
 		}
@@ -85,7 +90,7 @@ func (s *Server) reclaim(done chan struct{}) {
 		runtime.GC() // a sync.Pool holds its buffers for two collections
 		time.Sleep(teardown)
 		runtime.GC()
-		if !s.heapIsFull() {
+		if !s.checkHeap() {
 			break
 		}
 		victims := s.heaviestConns()
@@ -96,6 +101,7 @@ func (s *Server) reclaim(done chan struct{}) {
 		for _, c := range victims {
 			c.evict()
 		}
+		waitUntil(time.Now().Add(maxClosing), func() bool { return !slices.ContainsFunc(victims, s.isTracked) })
 		closed += len(victims)
 	}
 	if closed > 0 {
@@ -105,8 +111,9 @@ func (s *Server) reclaim(done chan struct{}) {
 	close(done)
 }
 
-// heaviestConns returns the connections that make up a third of all connections and HTTP/2 requests. The clients with the most
-// come first, and of their connections those with the most requests.
+// heaviestConns returns the connections to close next. Each connection and each HTTP/2 request has the weight 1. The heaviest clients
+// come first, each with its heaviest connections. The result has up to a third of all weight from the first client, and is then
+// filled up to an eighth.
 func (s *Server) heaviestConns() []*conn {
 	type weighted struct {
 		*conn
@@ -116,7 +123,7 @@ func (s *Server) heaviestConns() []*conn {
 	var all []weighted
 	s.mu.Lock()
 	for c := range s.conns {
-		if !c.isEvicted {
+		if !c.isEvicted() {
 			all = append(all, weighted{conn: c, client: connlimit.ClientOf(c.socket.RemoteAddr())})
 		}
 	}
@@ -133,17 +140,35 @@ func (s *Server) heaviestConns() []*conn {
 		return cmp.Or(cmp.Compare(ofClient[b.client], ofClient[a.client]), cmp.Compare(b.weight, a.weight))
 	})
 	var victims []*conn
-	for taken := 0; 3*taken < total; {
-		next := all[len(victims)]
+	taken := 0
+	for _, next := range all {
+		enough := 3*taken >= total || 8*taken >= total && next.client != all[0].client
+		if enough {
+			break
+		}
 		victims = append(victims, next.conn)
 		taken += next.weight
 	}
 	return victims
 }
 
+func (s *Server) isTracked(c *conn) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.conns[c]
+}
+
 // evict closes the socket, and ends the pause of the connection.
 func (c *conn) evict() {
-	c.isEvicted = true
 	_ = c.socket.Close() // the connection's goroutine sees the error
 	close(c.evicted)
+}
+
+func (c *conn) isEvicted() bool {
+	select {
+	case <-c.evicted:
+		return true
+	default:
+		return false
+	}
 }

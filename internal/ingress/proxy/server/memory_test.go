@@ -22,7 +22,7 @@ type memoryBed struct {
 	further atomic.Int64
 }
 
-func newMemoryBed(t *testing.T, maxHeap int64) *memoryBed {
+func newMemoryBed(t *testing.T, maxHeap int64, handler http.Handler) *memoryBed {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +31,7 @@ func newMemoryBed(t *testing.T, maxHeap int64) *memoryBed {
 	b.server.guard.size = func() int64 { return b.unevicted() + b.further.Load() }
 	served := make(chan error)
 	go func() {
-		served <- b.server.Serve(t.Context(), slog.New(slog.DiscardHandler), Port{Listener: l, Handler: http.NotFoundHandler()})
+		served <- b.server.Serve(t.Context(), slog.New(slog.DiscardHandler), Port{Listener: l, Handler: handler})
 	}()
 	t.Cleanup(func() {
 		if err := <-served; err != nil {
@@ -46,9 +46,7 @@ func (b *memoryBed) unevicted() (n int64) {
 	b.server.mu.Lock()
 	defer b.server.mu.Unlock()
 	for c := range b.server.conns {
-		select {
-		case <-c.evicted:
-		default:
+		if !c.isEvicted() {
 			n++
 		}
 	}
@@ -77,7 +75,7 @@ func (b *memoryBed) connect(from string) (ask func() error) {
 
 func TestFullHeapClosesConnectionsOfTheBusiestClient(t *testing.T) {
 	const flood = 90
-	b := newMemoryBed(t, flood+1)
+	b := newMemoryBed(t, flood+1, http.NotFoundHandler())
 	honest := b.connect("127.0.0.2")
 	if err := honest(); err != nil {
 		t.Fatal(err)
@@ -99,8 +97,9 @@ func TestFullHeapClosesConnectionsOfTheBusiestClient(t *testing.T) {
 	})
 }
 
+// The connections that are open when the heap grows are lost, but later connections are served.
 func TestLargeHeapWithoutConnectionsStopsNoService(t *testing.T) {
-	b := newMemoryBed(t, 100)
+	b := newMemoryBed(t, 100, http.NotFoundHandler())
 	b.further.Store(1000)
 	testkit.Eventually(t, time.Minute, func() error {
 		if err := b.connect("127.0.0.2")(); err != nil {
@@ -111,4 +110,30 @@ func TestLargeHeapWithoutConnectionsStopsNoService(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func TestEvictionEndsARequestWithAnUnreadBody(t *testing.T) {
+	began, ended := make(chan struct{}), make(chan struct{})
+	b := newMemoryBed(t, 100, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		close(began)
+		<-r.Context().Done()
+		close(ended)
+	}))
+	c, err := new(net.Dialer).DialContext(t.Context(), "tcp", b.address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if _, err := fmt.Fprint(c, "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n"); err != nil {
+		t.Fatal(err)
+	}
+	<-began
+	for _, victim := range b.server.heaviestConns() {
+		victim.evict()
+	}
+	select {
+	case <-ended:
+	case <-time.After(time.Minute):
+		t.Error("the request outlives its connection")
+	}
 }

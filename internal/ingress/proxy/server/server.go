@@ -160,7 +160,7 @@ func newHTTPServer(ctx context.Context, logger *slog.Logger, handler http.Handle
 		IdleTimeout:       idleTimeout,
 		ErrorLog:          log.New(errorLog{logger}, "", 0),
 		BaseContext:       func(net.Listener) context.Context { return ctx },
-		ConnContext:       func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+		ConnContext:       connContext,
 		ConnState: func(c net.Conn, state http.ConnState) {
 			if state == http.StateHijacked {
 				c.(*conn).framing = framing{state: opaque}
