@@ -109,8 +109,8 @@ func (s *State) track(current []problems.Problem) {
 	}
 }
 
-// moveToShare keeps a tracked problem in its present share. Otherwise a tenant could fill the share of the problems that affect
-// another namespace with problems that have done so for a moment.
+// moveToShare moves a tracked problem to the share that it has now. If that is its namespace's own share and is full, the problem is
+// forgotten. Otherwise a tenant could fill the share of the problems that affect others with problems that have done so for a moment.
 func (s *State) moveToShare(id string, p problems.Problem, perShare map[string]int) {
 	t := s.Problems[id]
 	share := p.Share()

@@ -53,7 +53,8 @@ func (s *selection) bypassesProtection() bool {
 		if m.exhausted() || !other.matchesAnyReading(s.req.path, &m) {
 			return false
 		}
-		winsTie := s.listener != nil && other.host == r.host // the Ingresses would have the name, but for a more specific host
+		// Of two equal hosts, that of the Ingresses wins. So only a third host can have given the name to the listener.
+		winsTie := s.listener != nil && other.host == r.host
 		if !winsTie && !other.outranks(r, &m) {
 			return false
 		}
@@ -91,7 +92,7 @@ func (r *route) outranks(other *route, m *meter) bool {
 	}
 	isDefaultBackend := other.Match == ""
 	isOnlyExact := r.Match == routing.Exact && other.Match != routing.Exact
-	coversOther := r.matches(other.path, m) // an expression counts as its text, which begins with its fixed part
+	coversOther := r.matches(other.path, m) // for an expression such as /admin/(.*), its text stands in for its paths
 	return isDefaultBackend || isOnlyExact || !coversOther
 }
 
