@@ -183,7 +183,7 @@ func (b *gatewayBuilder) addListenerRoute(r *route, shared *routing.Route) {
 			continue
 		}
 		placed := b.placed(r, p, candidates)
-		b.warnOfHiddenProtection(r, p, placed)
+		b.warnOfHiddenPaths(r, p, placed)
 		h := b.listeners[p.listener].host(p.host)
 		for _, c := range placed {
 			h.candidates = append(h.candidates, c)

@@ -101,7 +101,7 @@ func (c *Compiler) newBuild(in inputs, limit int) *build {
 		problems:     &b.problems,
 		listeners:    map[*gateways.Listener]*listener{},
 		blocks:       map[string]int{},
-		ingressPaths: map[*routing.Host]map[string]servedPaths{},
+		ingressPaths: map[*routing.Host]map[string]*servedPaths{},
 	}
 	return b
 }

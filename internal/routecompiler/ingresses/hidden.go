@@ -8,48 +8,56 @@ import (
 
 // servedPaths is what the Ingresses of a namespace serve on a host.
 type servedPaths struct {
-	paths  map[string]bool // without a final slash
-	widest *routing.Route
+	paths         map[string]bool // without a final slash; a default backend counts as the root
+	widest        *routing.Route
+	hasExpression bool
 }
 
-// warnOfHiddenProtection gives a route a problem if it protects a path on a host that still goes to its namespace's Ingresses, and
-// these have neither that path nor that protection. ingressd then refuses the requests instead of passing them to a wider rule.
-func (b *gatewayBuilder) warnOfHiddenProtection(r *route, p place, placed []candidate) {
+// warnOfHiddenPaths gives a route a problem if its host still goes to its namespace's Ingresses, and one of its paths fails there:
+// with 404 if no wider rule takes the path, and with 503 if that rule lacks the route's protection.
+func (b *gatewayBuilder) warnOfHiddenPaths(r *route, p place, placed []candidate) {
 	port := b.listeners[p.listener].port
 	h := b.config.Hosts[port.ClassPrefix+p.host]
-	if h == nil || !port.ServesIngresses() {
+	if h == nil || !port.ServesIngresses() || !forwards(r.Route) {
 		return
 	}
 	if b.ingressPaths[h] == nil {
 		b.ingressPaths[h] = pathsOf(h)
 	}
-	served, found := b.ingressPaths[h][r.Namespace]
-	if !found {
+	served := b.ingressPaths[h][r.Namespace]
+	if served == nil || served.hasExpression { // the text of an expression does not tell which paths it serves
 		return
 	}
 	for _, c := range placed {
-		if !served.paths[strings.TrimSuffix(c.Path, "/")] && !served.widest.HasProtectionsOf(c.Route) {
-			b.problems.add(r.ingress, reasonConflict, "the protected path %q is not served while an Ingress has the host; "+
-				"move all Ingresses of the host to routes, and delete them", location(p.host, c.Path))
+		widestServes := served.paths[""] && served.widest.HasProtectionsOf(c.Route)
+		if !served.paths[strings.TrimSuffix(c.Path, "/")] && !widestServes {
+			b.problems.add(r.ingress, reasonConflict, "%q is not served while the Ingress %s has the host; move all Ingresses of the "+
+				"host to routes, and delete them", location(p.host, c.Path), served.widest.Source.Name)
 			return
 		}
 	}
 }
 
 // pathsOf returns the paths of a host by namespace.
-func pathsOf(h *routing.Host) map[string]servedPaths {
-	all := map[string]servedPaths{}
-	for _, r := range h.Routes { // the widest is the last
+func pathsOf(h *routing.Host) map[string]*servedPaths {
+	all := map[string]*servedPaths{}
+	add := func(r *routing.Route) {
 		served := all[r.Source.Namespace]
-		if served.paths == nil {
-			served.paths = map[string]bool{}
+		if served == nil {
+			served = &servedPaths{paths: map[string]bool{}}
+			all[r.Source.Namespace] = served
+		}
+		if !served.paths[""] { // the routes are sorted, the widest last
+			served.widest = r
 		}
 		served.paths[strings.TrimSuffix(r.Path, "/")] = true
-		served.widest = r
-		all[r.Source.Namespace] = served
+		served.hasExpression = served.hasExpression || r.Match == routing.Regexp
 	}
-	if r := h.Default; r != nil && !all[r.Source.Namespace].paths[""] {
-		all[r.Source.Namespace] = servedPaths{all[r.Source.Namespace].paths, r}
+	for _, r := range h.Routes {
+		add(r)
+	}
+	if h.Default != nil {
+		add(h.Default)
 	}
 	return all
 }

@@ -34,7 +34,7 @@ type gatewayBuilder struct {
 	listeners    map[*gateways.Listener]*listener
 	blocks       map[string]int // the number of blocked hosts, by namespace; see maxBlocks
 	attachments  []gateways.Attachment
-	ingressPaths map[*routing.Host]map[string]servedPaths // filled on demand
+	ingressPaths map[*routing.Host]map[string]*servedPaths // filled on demand
 }
 
 // addGateways adds the Gateways and their routes to a Config that has the Ingresses.
