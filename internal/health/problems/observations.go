@@ -21,7 +21,7 @@ type Observations struct {
 	// Receivers has the receivers of alerts that fail, by the names of their Secrets.
 	Receivers map[string]Failure
 	// Previous is the report of the last search, or nil.
-	Previous *Report
+	Previous *Report `json:"-"`
 	// Routes returns the member's compiled routes. It is called only if the cluster has Ingresses, Gateways or routes.
 	Routes func(*store.Snapshot) (ingresses.Result, error) `json:"-"`
 }
