@@ -46,6 +46,7 @@ func (s *Server) track(c *conn) {
 		s.conns = map[*conn]bool{}
 	}
 	s.conns[c] = true
+	s.watchHeapLocked()
 	s.accepted = time.Now()
 	if c.owner != nil {
 		c.owner.open.Add(1)

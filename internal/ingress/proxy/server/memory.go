@@ -15,6 +15,9 @@ import (
 
 const (
 	heapCheckEvery = 20 * time.Millisecond
+	// From watchFrom connections on, the heap is also checked without traffic.
+	watchFrom  = 32
+	watchEvery = 200 * time.Millisecond
 	// teardown is the time that net/http gets to drop the memory of closed connections.
 	teardown = 50 * time.Millisecond
 	// maxClosing limits the wait for the handlers of evicted connections.
@@ -27,7 +30,8 @@ type heapGuard struct {
 	log  *slog.Logger
 	size func() int64 // replaces liveHeap in tests
 
-	checked atomic.Int64 // Unix nanoseconds
+	watching bool         // guarded by Server.mu
+	checked  atomic.Int64 // Unix nanoseconds
 	// floor is added to the limit. It is the size of the heap without connections, once that has exceeded the limit.
 	floor atomic.Int64
 	// reclaimed is closed when reclaim ends. It is nil unless reclaim runs.
@@ -58,12 +62,8 @@ func (s *Server) checkHeap() (full bool) {
 	return heap > floor+s.MaxHeap
 }
 
-// awaitMemory starts reclaim if the heap is full, and pauses a connection until reclaim has ended or has closed the connection.
-// A new connection pauses before it is tracked, so reclaim runs out of connections in the end.
-func (s *Server) awaitMemory(c *conn) {
-	if s.MaxHeap == 0 {
-		return
-	}
+// startReclaim starts reclaim if the heap is full. It looks at the heap at most once in heapCheckEvery.
+func (s *Server) startReclaim() {
 	g := &s.guard
 	now := time.Now().UnixNano()
 	last := g.checked.Load()
@@ -74,12 +74,42 @@ func (s *Server) awaitMemory(c *conn) {
 			go s.reclaim(done) // the caller's goroutine would keep its own connection's memory alive
 		}
 	}
-	if done := g.reclaimed.Load(); done != nil {
+}
+
+// awaitMemory starts reclaim if the heap is full, and pauses a connection until reclaim has ended or has closed the connection.
+// A new connection pauses before it is tracked, so reclaim runs out of connections in the end.
+func (s *Server) awaitMemory(c *conn) {
+	if s.MaxHeap == 0 {
+		return
+	}
+	s.startReclaim()
+	if done := s.guard.reclaimed.Load(); done != nil {
 		select {
 		case <-*done:
 		case <-c.evicted:
 		}
 	}
+}
+
+// watchHeapLocked checks the heap regularly while there are many connections. TLS and streams take memory without a read of a conn.
+func (s *Server) watchHeapLocked() {
+	if s.MaxHeap == 0 || s.guard.watching || len(s.conns) < watchFrom {
+		return
+	}
+	s.guard.watching = true
+	s.workers.Go(func() {
+		for s.keepsWatching() {
+			time.Sleep(watchEvery)
+			s.startReclaim()
+		}
+	})
+}
+
+func (s *Server) keepsWatching() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.guard.watching = len(s.conns) >= watchFrom && !s.Draining()
+	return s.guard.watching
 }
 
 // reclaim closes more and more connections until the heap is within its limit. What outlasts all connections has another cause.

@@ -86,15 +86,15 @@ func TestFullHeapClosesConnectionsOfTheBusiestClient(t *testing.T) {
 		}
 	}
 	b.further.Store(1)
-	testkit.Eventually(t, time.Minute, func() error {
-		if err := honest(); err != nil {
-			t.Fatal("the honest client has lost its connection:", err)
-		}
+	testkit.Eventually(t, time.Minute, func() error { // no client sends anything meanwhile
 		if n := b.server.Connections(); n > flood {
 			return fmt.Errorf("%d connections are open", n)
 		}
 		return nil
 	})
+	if err := honest(); err != nil {
+		t.Error("the honest client has lost its connection:", err)
+	}
 }
 
 // The connections that are open when the heap grows are lost, but later connections are served.
