@@ -91,7 +91,8 @@ func (l *listener) add(c *conn) (excess *conn) {
 	}
 	fullest := l
 	for other := range p.busy {
-		if l.open <= l.limit && other.open > fullest.open {
+		// A tie goes against another listener, or one connection at each of many listeners would lock out the rest.
+		if l.open <= l.limit && other != l && other.open >= fullest.open {
 			fullest = other
 		}
 	}

@@ -86,3 +86,27 @@ func TestFullPoolClosesAtTheFullestListener(t *testing.T) {
 		t.Errorf("closed are %v, want %v", closed, want)
 	}
 }
+
+func TestOneConnectionAtEachListenerLocksNobodyOut(t *testing.T) {
+	var pool Pool
+	for i := range 5 {
+		raw, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer raw.Close()
+		client, err := net.Dial("tcp", raw.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		server, err := pool.Listener(raw, 4, 3).Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer server.Close()
+		if err := server.SetDeadline(time.Time{}); err != nil {
+			t.Errorf("the connection at listener %d: %v", i, err)
+		}
+	}
+}
