@@ -126,15 +126,20 @@ func (s *State) moveToShare(id string, p problems.Problem, perShare map[string]i
 	}
 }
 
-// endedProblems returns, by share, the IDs of the problems that are only remembered in case they return.
+// endedProblems returns, by share, the IDs of the tracked problems that are not current. Those whose end has yet to be announced
+// come last.
 func (s *State) endedProblems(current []problems.Problem) map[string][]string {
-	returned := map[string]bool{}
+	isCurrent := map[string]bool{}
 	for _, p := range current {
-		returned[idOf(p.Root)] = true
+		isCurrent[idOf(p.Root)] = true
 	}
 	ended := map[string][]string{}
 	for _, id := range slices.Sorted(maps.Keys(s.Problems)) {
-		if t := s.Problems[id]; !t.Present && t.Alert == nil && !returned[id] {
+		switch t := s.Problems[id]; {
+		case isCurrent[id]:
+		case t.Alert == nil:
+			ended[t.Share] = slices.Insert(ended[t.Share], 0, id)
+		default:
 			ended[t.Share] = append(ended[t.Share], id)
 		}
 	}
@@ -152,12 +157,15 @@ func (t *tracked) observePresent(now time.Time) {
 	}
 }
 
-// isDue reports whether a problem has yet to be announced, and has been present for the grace period in total.
+// isDue reports whether a problem has yet to be announced, and has been present for the grace period in total. An outage of another
+// namespace also counts by its own age, because a tenant can replace its cause again and again.
 func (t *tracked) isDue(p problems.Problem, grace time.Duration, now time.Time) bool {
 	if p.Root.Routine {
 		grace *= routineFactor
 	}
-	return t.Alert == nil && t.Lasted+now.Sub(t.Changed) >= grace
+	outage := p.AffectsOthersSince()
+	outageHasLasted := !outage.IsZero() && now.Sub(outage) >= grace
+	return t.Alert == nil && (outageHasLasted || t.Lasted+now.Sub(t.Changed) >= grace)
 }
 
 func (s *State) announce(t *tracked, p *wherryv1.Problem) {

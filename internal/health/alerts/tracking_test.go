@@ -96,13 +96,22 @@ func TestEndedProblemsLeaveRoomForNewProblems(t *testing.T) {
 	for i := range maxPerShare {
 		many.Findings = append(many.Findings, finding("a", fmt.Sprint(i)))
 	}
-	next := finding("a", "next")
-	s := State{Problems: map[string]*tracked{}}
-	for i, found := range []*problems.Report{many, many, reportOf(), reportOf(), reportOf(next), reportOf(next)} {
-		s.observe(found, testGrace, noon.Add(time.Duration(i)*testGrace), unchecked)
+	var quiet []*problems.Finding
+	for _, f := range many.Findings {
+		f := *f
+		f.Quiet = true
+		quiet = append(quiet, &f)
 	}
-	if got := s.Problems[idOf(next)]; got == nil || got.Alert == nil || len(s.Problems) != maxPerShare {
-		t.Errorf("the new problem is %+v among %d, want an alert among %d", got, len(s.Problems), maxPerShare)
+	next := finding("a", "next")
+	for name, rest := range map[string][]*problems.Finding{"gone": nil, "quiet": quiet} {
+		s := State{Problems: map[string]*tracked{}}
+		before, after := reportOf(rest...), reportOf(append(rest, next)...)
+		for i, found := range []*problems.Report{many, many, before, before, after, after} {
+			s.observe(found, testGrace, noon.Add(time.Duration(i)*testGrace), unchecked)
+		}
+		if got := s.Problems[idOf(next)]; got == nil || got.Alert == nil || len(s.Problems) != maxPerShare {
+			t.Errorf("%s: the new problem is %+v among %d, want an alert among %d", name, got, len(s.Problems), maxPerShare)
+		}
 	}
 }
 
@@ -119,6 +128,19 @@ func TestFormerCausesDisplaceNoAlertAboutAnotherNamespace(t *testing.T) {
 			t.Fatalf("cause %d of the outage is not tracked", i)
 		}
 		s.observe(reportOf(all...), testGrace, noon, unchecked)
+	}
+}
+
+func TestOutageWithEverNewCausesIsAnnounced(t *testing.T) {
+	s := State{Problems: map[string]*tracked{}}
+	for minute := range 6 {
+		outage := finding("shop", "web")
+		outage.Since = noon
+		outage.Parent = finding("eve", fmt.Sprint(minute))
+		s.observe(reportOf(outage.Parent, outage), testGrace, noon.Add(time.Duration(minute)*time.Minute), unchecked)
+		if announced := s.Count > 0; announced != (minute == 5) {
+			t.Errorf("in minute %d, the outage is announced: %v", minute, announced)
+		}
 	}
 }
 

@@ -3,6 +3,7 @@ package problems
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 )
@@ -19,6 +20,9 @@ func (p Problem) Share() string {
 
 // AffectsOthers reports whether a problem in a namespace has a consequence outside that namespace.
 func (p Problem) AffectsOthers() bool { return p.foreign != nil }
+
+// AffectsOthersSince returns the beginning of that consequence, or the zero time.
+func (p Problem) AffectsOthersSince() time.Time { return cmp.Or(p.foreign, &Finding{}).Since }
 
 func scopeOf(f *Finding) string { return cmp.Or(f.Namespace, "/"+f.Resource) }
 
