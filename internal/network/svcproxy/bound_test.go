@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/network/nft"
 	"github.com/wherry-project/wherry/internal/network/nft/nfttest"
 )
@@ -43,4 +44,33 @@ func TestGuardedPortsAreLimited(t *testing.T) {
 			HostPort{Name: "voice/rtp", Protocol: UDP, Port: uint16(10000 + port), Endpoint: endpoint("10.244.1.5:5000")})
 	}
 	expectGuarded("with a range of host ports", greedy, maxGuardedPorts)
+}
+
+// While a port was not guarded, masquerading may have given that port to a pod's connection.
+func TestNewlyGuardedPortLosesMasqueradedConnections(t *testing.T) {
+	port := target{
+		frontend:  frontend{addr: addr("10.0.0.1"), proto: UDP, port: 51820},
+		endpoints: []netip.AddrPort{endpoint("10.244.1.1:51820")},
+	}
+	unguarded := port
+	unguarded.unguarded = true
+	masqueraded := link.Connection{
+		Protocol: uint8(UDP), Source: endpoint("10.244.1.9:51820"), Client: endpoint("10.0.0.1:51820"),
+		Destination: endpoint("192.0.2.7:4000"), Server: endpoint("192.0.2.7:4000"),
+	}
+	for _, tc := range []struct {
+		name     string
+		old, now target
+		want     bool
+	}{
+		{"newly guarded", unguarded, port, true},
+		{"still guarded", port, port, false},
+		{"still not guarded", unguarded, unguarded, false},
+	} {
+		s := newStale()
+		s.compare([]target{tc.old}, []target{tc.now})
+		if got := s.drops(masqueraded); got != tc.want {
+			t.Errorf("%s: drops = %v, want %v", tc.name, got, tc.want)
+		}
+	}
 }
