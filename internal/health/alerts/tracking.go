@@ -126,8 +126,8 @@ func (s *State) moveToShare(id string, p problems.Problem, perShare map[string]i
 	}
 }
 
-// endedProblems returns, by share, the IDs of the tracked problems that are not current. Those whose end has yet to be announced
-// come last.
+// endedProblems returns, by share, the IDs of the tracked problems that are not current. Problems whose end has yet to be
+// announced come last.
 func (s *State) endedProblems(current []problems.Problem) map[string][]string {
 	isCurrent := map[string]bool{}
 	for _, p := range current {
