@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/wherry-project/wherry/internal/base/connlimit"
+	"github.com/wherry-project/wherry/internal/base/liveheap"
 )
 
 // Estimates of memory, in bytes.
@@ -63,7 +64,7 @@ type client struct {
 
 // New returns a Budget of limit bytes.
 func New(limit int64) *Budget {
-	return &Budget{limit: limit, heap: liveHeap, clients: map[netip.Prefix]*client{}}
+	return &Budget{limit: limit, heap: liveheap.Size, clients: map[netip.Prefix]*client{}}
 }
 
 // Listener returns a listener whose connections are charged to b. l must accept TCP connections.

@@ -1,10 +1,6 @@
 package connbudget
 
-import (
-	"runtime"
-	"runtime/metrics"
-	"time"
-)
+import "github.com/wherry-project/wherry/internal/base/liveheap"
 
 // Costs are estimates, and a client can make them wrong by a factor of hundreds: for example, net/http and gRPC expand compressed
 // headers and queue a refusal without calling a handler. So the budget also watches the real heap.
@@ -13,16 +9,7 @@ const (
 	maxGrowth = 128 << 20
 	// spared is the total cost that a growing heap leaves undisturbed: a few handshakes.
 	spared = 1 << 20
-	// teardown is the time that the servers get to drop the memory of closed connections.
-	teardown = 50 * time.Millisecond
 )
-
-// liveHeap returns the bytes of the stacks, and of the objects that survived the last collection.
-func liveHeap() int64 {
-	s := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
-	metrics.Read(s)
-	return int64(s[0].Value.Uint64() + s[1].Value.Uint64())
-}
 
 func (b *Budget) hasGrownLocked(heap int64) bool {
 	return heap-b.baseline > max(maxGrowth, b.baseline/2)
@@ -53,9 +40,7 @@ func (c *conn) awaitHeap() {
 // baseline. used is the cost of all connections.
 func (b *Budget) reclaim(used int64) {
 	for {
-		runtime.GC() // a sync.Pool holds its buffers for two collections
-		time.Sleep(teardown)
-		runtime.GC()
+		liveheap.Collect()
 		heap := b.heap()
 		b.mu.Lock()
 		if used <= spared {

@@ -4,13 +4,12 @@ import (
 	"cmp"
 	"log/slog"
 	"net/netip"
-	"runtime"
-	"runtime/metrics"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/connlimit"
+	"github.com/wherry-project/wherry/internal/base/liveheap"
 )
 
 const (
@@ -18,8 +17,6 @@ const (
 	// From watchFrom connections on, the heap is also checked without traffic.
 	watchFrom  = 32
 	watchEvery = 200 * time.Millisecond
-	// teardown is the time that net/http gets to drop the memory of closed connections.
-	teardown = 50 * time.Millisecond
 	// maxClosing limits the wait for the handlers of evicted connections.
 	maxClosing = time.Second
 )
@@ -28,7 +25,7 @@ const (
 // holds unread bodies, and parsed headers take many times their size.
 type heapGuard struct {
 	log  *slog.Logger
-	size func() int64 // replaces liveHeap in tests
+	size func() int64 // replaces liveheap.Size in tests
 
 	watching bool         // guarded by Server.mu
 	checked  atomic.Int64 // Unix nanoseconds
@@ -38,18 +35,11 @@ type heapGuard struct {
 	reclaimed atomic.Pointer[chan struct{}]
 }
 
-// liveHeap returns the bytes of the stacks, and of the objects that survived the last collection.
-func liveHeap() int64 {
-	s := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
-	metrics.Read(s)
-	return int64(s[0].Value.Uint64() + s[1].Value.Uint64())
-}
-
 func (g *heapGuard) heap() int64 {
 	if g.size != nil {
 		return g.size()
 	}
-	return liveHeap()
+	return liveheap.Size()
 }
 
 // checkHeap reports whether the heap exceeds its limit. It lowers the floor if the heap has shrunk below it.
@@ -117,9 +107,7 @@ func (s *Server) reclaim(done chan struct{}) {
 	g := &s.guard
 	closed := 0
 	for {
-		runtime.GC() // a sync.Pool holds its buffers for two collections
-		time.Sleep(teardown)
-		runtime.GC()
+		liveheap.Collect()
 		if !s.checkHeap() {
 			break
 		}

@@ -2,15 +2,17 @@ package server
 
 import (
 	"bufio"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
+	"runtime"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/liveheap"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -23,12 +25,19 @@ type memoryBed struct {
 }
 
 func newMemoryBed(t *testing.T, maxHeap int64, handler http.Handler) *memoryBed {
+	b := &memoryBed{T: t, server: &Server{MaxHeap: maxHeap}}
+	b.server.guard.size = func() int64 { return b.unevicted() + b.further.Load() }
+	b.serve(handler)
+	return b
+}
+
+func (b *memoryBed) serve(handler http.Handler) {
+	t := b.T
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := &memoryBed{T: t, server: &Server{MaxHeap: maxHeap}, address: l.Addr().String()}
-	b.server.guard.size = func() int64 { return b.unevicted() + b.further.Load() }
+	b.address = l.Addr().String()
 	served := make(chan error)
 	go func() {
 		served <- b.server.Serve(t.Context(), slog.New(slog.DiscardHandler), Port{Listener: l, Handler: handler})
@@ -38,7 +47,6 @@ func newMemoryBed(t *testing.T, maxHeap int64, handler http.Handler) *memoryBed 
 			t.Error(err)
 		}
 	})
-	return b
 }
 
 // unevicted counts a connection as gone as soon as it is evicted, so that no result depends on how fast it closes.
@@ -97,19 +105,49 @@ func TestFullHeapClosesConnectionsOfTheBusiestClient(t *testing.T) {
 	}
 }
 
-// The connections that are open when the heap grows are lost, but later connections are served.
 func TestLargeHeapWithoutConnectionsStopsNoService(t *testing.T) {
 	b := newMemoryBed(t, 100, http.NotFoundHandler())
 	b.further.Store(1000)
-	testkit.Eventually(t, time.Minute, func() error {
-		if err := b.connect("127.0.0.2")(); err != nil {
-			return err
-		}
-		if b.server.guard.floor.Load() == 0 {
-			return errors.New("the limit has not risen")
-		}
-		return nil
-	})
+	if err := b.connect("127.0.0.2")(); err != nil {
+		t.Fatal(err)
+	}
+	if floor := b.server.guard.floor.Load(); floor != 1000 {
+		t.Errorf("the limit has risen by %d, want 1000", floor)
+	}
+}
+
+func TestRealHeapIsLimited(t *testing.T) {
+	const requests, each = 2 * watchFrom, 1 << 20
+	liveheap.Collect()
+	var began, ended atomic.Int64
+	allocate := make(chan struct{})
+	b := &memoryBed{T: t, server: &Server{MaxHeap: liveheap.Size() + requests*each/4}}
+	b.serve(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		began.Add(1)
+		defer ended.Add(1)
+		<-allocate
+		held := make([]byte, each)
+		<-r.Context().Done()
+		runtime.KeepAlive(held)
+	}))
+	var clients sync.WaitGroup
+	t.Cleanup(clients.Wait)
+	for range requests {
+		ask := b.connect("127.0.0.2")
+		clients.Go(func() { _ = ask() }) // fails when the connection is closed
+	}
+	awaitCount := func(what string, count *atomic.Int64, want int64) {
+		testkit.Eventually(t, time.Minute, func() error {
+			runtime.GC()
+			if n := count.Load(); n < want {
+				return fmt.Errorf("%d requests have %s, want %d", n, what, want)
+			}
+			return nil
+		})
+	}
+	awaitCount("begun", &began, requests)
+	close(allocate)
+	awaitCount("ended", &ended, requests/4)
 }
 
 func TestEvictionEndsARequestWithAnUnreadBody(t *testing.T) {
