@@ -2,10 +2,11 @@ package daemon
 
 import (
 	"context"
-	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/liveheap"
 )
 
 // HeapConfig configures TuneHeap. All fields must be positive.
@@ -35,14 +36,14 @@ const minHeap = 4 << 20
 // small heap under load is collected many times a second (https://go.dev/doc/gc-guide).
 func TuneHeap(ctx context.Context, c HeapConfig) {
 	collected := make(chan struct{}, 1)
-	afterGC(collected)
+	liveheap.AfterCollection(collected)
 	ticks := time.NewTicker(c.Every)
 	defer ticks.Stop()
 	k := tuner{HeapConfig: c}
 	for k.tune(readHeap()); ; {
 		select {
 		case <-collected:
-			afterGC(collected)
+			liveheap.AfterCollection(collected)
 			k.tune(readHeap())
 		case <-ticks.C:
 			if k.idle(readHeap()) {
@@ -53,17 +54,6 @@ func TuneHeap(ctx context.Context, c HeapConfig) {
 			return
 		}
 	}
-}
-
-// afterGC signals collected after the next collection, once.
-func afterGC(collected chan<- struct{}) {
-	unreachable := &struct{ self *int }{new(int)} // a pointer field keeps the object out of the tiny allocator's shared blocks
-	runtime.AddCleanup(unreachable, func(c chan<- struct{}) {
-		select {
-		case c <- struct{}{}:
-		default:
-		}
-	}, collected)
 }
 
 // heapSample has the runtime's heap statistics in bytes.

@@ -23,3 +23,14 @@ func Collect() {
 	time.Sleep(teardown)
 	runtime.GC()
 }
+
+// AfterCollection signals collected after the next collection, once. The channel needs a buffer.
+func AfterCollection(collected chan<- struct{}) {
+	unreachable := &struct{ self *int }{new(int)} // a pointer field keeps the object out of the tiny allocator's shared blocks
+	runtime.AddCleanup(unreachable, func(c chan<- struct{}) {
+		select {
+		case c <- struct{}{}:
+		default:
+		}
+	}, collected)
+}

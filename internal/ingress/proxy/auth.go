@@ -50,7 +50,7 @@ func (p *Proxy) authTransport(k authPoolKey) (*http.Transport, error) {
 		return p.newTransport(routing.HTTP, func(ctx context.Context, _, address string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, p.wait.connect)
 			defer cancel()
-			return dialAuthServer(ctx, address, func(to string) (net.Conn, error) { return p.dial(ctx, to, true) })
+			return dialAuthServer(ctx, address, func(to string) (net.Conn, error) { return p.dialHTTP(ctx, to, true) })
 		}), nil
 	})
 }

@@ -28,6 +28,8 @@ const (
 	// So we close first: the shortest common timeout is Gunicorn's 2 s. HTTP/2 announces the end of a connection.
 	idleHTTP1 = 1500 * time.Millisecond
 	idleHTTP2 = time.Minute
+	// maxResponseFields limits the names in a response's header. Each name takes far more memory than bytes, in each copy of the header.
+	maxResponseFields = 1000
 )
 
 var protocols = [...]routing.Protocol{routing.HTTP, routing.HTTPS, routing.GRPC, routing.GRPCS}
@@ -160,7 +162,7 @@ func (p *Proxy) transport(e *endpoint, m connectMethod) (*http.Transport, error)
 
 func (p *Proxy) transportTo(e *endpoint, m connectMethod, config *tls.Config) *http.Transport {
 	return p.newTransport(m.protocol, func(ctx context.Context, _, _ string) (net.Conn, error) {
-		conn, err := p.connectTo(ctx, e, m, config)
+		conn, err := p.connectTo(ctx, p.dialHTTP, e, m, config)
 		if lease, ok := ctx.Value(connLeaseKey{}).(*connLease); ok && err == nil {
 			lease.dialed.hold(conn)
 		}
@@ -172,11 +174,11 @@ func (p *Proxy) transportTo(e *endpoint, m connectMethod, config *tls.Config) *h
 }
 
 // connectTo takes the result of clientConfig, and records whether the endpoint is reachable.
-func (p *Proxy) connectTo(ctx context.Context, e *endpoint, m connectMethod, config *tls.Config) (net.Conn, error) {
+func (p *Proxy) connectTo(ctx context.Context, dial socketDialer, e *endpoint, m connectMethod, config *tls.Config) (net.Conn, error) {
 	if e.external {
 		ctx = context.WithValue(ctx, reachKey{}, reach{table: &p.table})
 	}
-	conn, err := p.connect(ctx, e.destination, m.protocol, config)
+	conn, err := p.connect(ctx, dial, e.destination, m.protocol, config)
 	if err != nil {
 		if !errors.Is(ctx.Err(), context.Canceled) {
 			e.failed.Store(new(time.Now()))
@@ -214,11 +216,13 @@ func (p *Proxy) newTransport(protocol routing.Protocol, connect dialFunc) *http.
 	return t
 }
 
-func (p *Proxy) connect(ctx context.Context, to destination, protocol routing.Protocol, config *tls.Config) (net.Conn, error) {
+func (p *Proxy) connect(
+	ctx context.Context, dial socketDialer, to destination, protocol routing.Protocol, config *tls.Config,
+) (net.Conn, error) {
 	timeout, _ := ctx.Value(connectTimeoutKey{}).(time.Duration)
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(timeout, p.wait.connect))
 	defer cancel()
-	conn, err := p.dial(ctx, to.address, to.external)
+	conn, err := dial(ctx, to.address, to.external)
 	if lease, ok := ctx.Value(connLeaseKey{}).(*connLease); ok && err == nil {
 		conn = &pooledConn{Conn: conn, slots: p.idleSlots, namespace: lease.namespace}
 	}
@@ -247,6 +251,18 @@ func backendCiphers() []uint16 {
 		ids = append(ids, suite.ID)
 	}
 	return ids
+}
+
+// socketDialer is dial, or Proxy.dialHTTP.
+type socketDialer func(ctx context.Context, address string, restricted bool) (net.Conn, error)
+
+// dialHTTP dials for a transport. Streams dial without it, because their buffers have a fixed size.
+func (p *Proxy) dialHTTP(ctx context.Context, address string, restricted bool) (net.Conn, error) {
+	conn, err := p.dial(ctx, address, restricted)
+	if err != nil {
+		return nil, err
+	}
+	return p.server.PauseWithClients(conn), nil
 }
 
 // dial connects by TCP. A restricted connection reaches neither this pod's private ports nor a cloud's metadata service.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -250,6 +251,9 @@ func traceSend(r *http.Request) (*http.Request, *sendProgress) {
 
 // accept prepares the endpoint's response for the client.
 func (f *forwarder) accept(res *http.Response) error {
+	if len(res.Header)+len(res.Trailer) > maxResponseFields {
+		return fmt.Errorf("the endpoint's response has more than %d header fields", maxResponseFields)
+	}
 	if res.StatusCode == http.StatusSwitchingProtocols {
 		// ReverseProxy checks this too, but leaves the connection open.
 		if asked := res.Request.Header.Get("Upgrade"); asked == "" || !strings.EqualFold(asked, res.Header.Get("Upgrade")) {

@@ -59,7 +59,7 @@ type Proxy struct {
 	getCertificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
 	wrap           func(http.Handler) http.Handler
 
-	dial func(ctx context.Context, address string, restricted bool) (net.Conn, error)
+	dial socketDialer
 	intN func(int) int
 	wait waits
 

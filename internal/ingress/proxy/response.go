@@ -24,8 +24,10 @@ type response struct {
 
 // WriteHeader drops a 101, which ReverseProxy passes on from an HTTP/2 endpoint as informational. A proxy in front would begin
 // to tunnel, and its client could send us requests as that proxy. A real upgrade hijacks the connection instead.
+// WriteHeader also drops an informational response that exceeds maxResponseFields.
 func (w *response) WriteHeader(status int) {
-	if status != http.StatusSwitchingProtocols {
+	isLargeHint := status < http.StatusOK && len(w.Header()) > maxResponseFields
+	if status != http.StatusSwitchingProtocols && !isLargeHint {
 		w.ResponseWriter.WriteHeader(status)
 	}
 }

@@ -1,8 +1,10 @@
 package proxy
 
 import (
+	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"sync/atomic"
 	"testing"
 
@@ -62,4 +64,28 @@ func TestOnlyAnUpgradeSends101(t *testing.T) {
 		equal(t, "first status", w.ask(getRoot).result(), "103")
 		equal(t, "second status", w.ask("").result(), "200")
 	})
+}
+
+func TestFieldsOfAResponseAreLimited(t *testing.T) {
+	for _, tc := range []struct {
+		status, fields int
+		want           string
+	}{
+		{http.StatusNoContent, maxResponseFields / 2, "204"},
+		{http.StatusNoContent, maxResponseFields + 1, "502"},
+		{http.StatusEarlyHints, maxResponseFields / 2, "103"},
+		{http.StatusEarlyHints, maxResponseFields + 1, "200"},
+	} {
+		withFakeClock(t, func(t *testing.T, b *bed) {
+			address := b.endpoint(func(w http.ResponseWriter, _ *http.Request) {
+				for i := range tc.fields {
+					w.Header().Set(fmt.Sprint("F", i), "")
+				}
+				w.WriteHeader(tc.status)
+				clear(w.Header())
+			})
+			b.apply(&routing.Route{Target: b.backend("web", address)})
+			equal(t, fmt.Sprint(tc.status, " with ", tc.fields, " fields"), b.open(b.plain).ask(getRoot).result()[:3], tc.want)
+		})
+	}
 }

@@ -114,7 +114,7 @@ func (s *stream) connect(ctx context.Context) (conn net.Conn, err error) {
 	}
 	err = s.target.try(func(e *endpoint) (err error) {
 		s.endpoint = e
-		conn, err = s.proxy.connectTo(ctx, e, method, config)
+		conn, err = s.proxy.connectTo(ctx, s.proxy.dial, e, method, config)
 		return err
 	})
 	return conn, err

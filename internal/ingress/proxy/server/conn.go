@@ -39,14 +39,13 @@ func (l *listener) Accept() (net.Conn, error) {
 
 func (s *Server) track(c *conn) {
 	c.evicted = make(chan struct{})
-	s.awaitMemory(c)
+	s.awaitMemory(c.evicted)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conns == nil {
 		s.conns = map[*conn]bool{}
 	}
 	s.conns[c] = true
-	s.watchHeapLocked()
 	s.accepted = time.Now()
 	if c.owner != nil {
 		c.owner.open.Add(1)
@@ -120,7 +119,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	}
 	n, err := c.Conn.Read(p)
 	if n > 0 { // before net/http parses the bytes
-		c.server.awaitMemory(c)
+		c.server.awaitMemory(c.evicted)
 	}
 	c.scanReceived(p[:n])
 	n = c.framing.scan(p[:n])

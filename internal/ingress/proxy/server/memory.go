@@ -2,9 +2,13 @@ package server
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"log/slog"
+	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,9 +18,6 @@ import (
 
 const (
 	heapCheckEvery = 20 * time.Millisecond
-	// From watchFrom connections on, the heap is also checked without traffic.
-	watchFrom  = 32
-	watchEvery = 200 * time.Millisecond
 	// maxClosing limits the wait for the handlers of evicted connections.
 	maxClosing = time.Second
 )
@@ -27,8 +28,7 @@ type heapGuard struct {
 	log  *slog.Logger
 	size func() int64 // replaces liveheap.Size in tests
 
-	watching bool         // guarded by Server.mu
-	checked  atomic.Int64 // Unix nanoseconds
+	checked atomic.Int64 // Unix nanoseconds
 	// floor is added to the limit. It is the size of the heap without connections, once that has exceeded the limit.
 	floor atomic.Int64
 	// reclaimed is closed when reclaim ends. It is nil unless reclaim runs.
@@ -52,54 +52,91 @@ func (s *Server) checkHeap() (full bool) {
 	return heap > floor+s.MaxHeap
 }
 
-// startReclaim starts reclaim if the heap is full. It looks at the heap at most once in heapCheckEvery.
-func (s *Server) startReclaim() {
-	g := &s.guard
+// isCheckDue reports true at most once in heapCheckEvery.
+func (g *heapGuard) isCheckDue() bool {
 	now := time.Now().UnixNano()
 	last := g.checked.Load()
 	isDue := now-last > int64(heapCheckEvery) || now < last
-	checks := isDue && g.checked.CompareAndSwap(last, now)
-	if checks && g.reclaimed.Load() == nil && s.checkHeap() {
+	return isDue && g.checked.CompareAndSwap(last, now)
+}
+
+// startReclaim starts reclaim if the heap is full.
+func (s *Server) startReclaim() {
+	g := &s.guard
+	if g.reclaimed.Load() == nil && s.checkHeap() {
 		if done := make(chan struct{}); g.reclaimed.CompareAndSwap(nil, &done) {
 			go s.reclaim(done) // the caller's goroutine would keep its own connection's memory alive
 		}
 	}
 }
 
-// awaitMemory starts reclaim if the heap is full, and pauses a connection until reclaim has ended or has closed the connection.
-// A new connection pauses before it is tracked, so reclaim runs out of connections in the end.
-func (s *Server) awaitMemory(c *conn) {
+// awaitMemory pauses a connection until reclaim has ended, or until closed is closed. It also checks the heap, because thousands of
+// busy connections can keep watchHeap from running. A new connection pauses before it is tracked, so reclaim runs out of connections
+// in the end.
+func (s *Server) awaitMemory(closed <-chan struct{}) {
 	if s.MaxHeap == 0 {
 		return
 	}
-	s.startReclaim()
+	if s.guard.isCheckDue() {
+		s.startReclaim()
+	}
 	if done := s.guard.reclaimed.Load(); done != nil {
 		select {
 		case <-*done:
-		case <-c.evicted:
+		case <-closed:
 		}
 	}
 }
 
-// watchHeapLocked checks the heap regularly while there are many connections. TLS and streams take memory without a read of a conn.
-func (s *Server) watchHeapLocked() {
-	if s.MaxHeap == 0 || s.guard.watching || len(s.conns) < watchFrom {
-		return
-	}
-	s.guard.watching = true
-	s.workers.Go(func() {
-		for s.keepsWatching() {
-			time.Sleep(watchEvery)
-			s.startReclaim()
+// watchHeap checks the heap after each collection, whatever has filled the heap, until ctx ends.
+func (s *Server) watchHeap(ctx context.Context) {
+	collected := make(chan struct{}, 1)
+	for {
+		liveheap.AfterCollection(collected)
+		s.startReclaim()
+		select {
+		case <-collected:
+		case <-ctx.Done():
+			return
 		}
-	})
+	}
 }
 
-func (s *Server) keepsWatching() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.guard.watching = len(s.conns) >= watchFrom && !s.Draining()
-	return s.guard.watching
+// PauseWithClients returns a connection to a backend whose reads pause while the server frees memory. A response can take as much
+// memory as a request.
+func (s *Server) PauseWithClients(socket net.Conn) net.Conn {
+	closed := make(chan struct{})
+	return &backendConn{Conn: socket, server: s, closed: closed, markClosed: sync.OnceFunc(func() { close(closed) })}
+}
+
+type backendConn struct {
+	net.Conn
+	server     *Server
+	closed     chan struct{}
+	markClosed func()
+}
+
+// Read implements net.Conn.
+func (c *backendConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if n > 0 { // before net/http parses the bytes
+		c.server.awaitMemory(c.closed)
+	}
+	return n, err
+}
+
+// Close implements net.Conn.
+func (c *backendConn) Close() error {
+	c.markClosed()
+	return c.Conn.Close()
+}
+
+// CloseWrite passes on a client's half-close after an upgrade.
+func (c *backendConn) CloseWrite() error {
+	if conn, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return conn.CloseWrite()
+	}
+	return errors.ErrUnsupported
 }
 
 // reclaim closes more and more connections until the heap is within its limit. What outlasts all connections has another cause.

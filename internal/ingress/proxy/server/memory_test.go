@@ -10,10 +10,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/liveheap"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // memoryBed is a server whose heap has one byte for each connection, and a number of further bytes.
@@ -95,6 +97,7 @@ func TestFullHeapClosesConnectionsOfTheBusiestClient(t *testing.T) {
 	}
 	b.further.Store(1)
 	testkit.Eventually(t, time.Minute, func() error { // no client sends anything meanwhile
+		runtime.GC()
 		if n := b.server.Connections(); n > flood {
 			return fmt.Errorf("%d connections are open", n)
 		}
@@ -117,7 +120,7 @@ func TestLargeHeapWithoutConnectionsStopsNoService(t *testing.T) {
 }
 
 func TestRealHeapIsLimited(t *testing.T) {
-	const requests, each = 2 * watchFrom, 1 << 20
+	const requests, each = 16, 4 << 20
 	liveheap.Collect()
 	var began, ended atomic.Int64
 	allocate := make(chan struct{})
@@ -173,5 +176,38 @@ func TestEvictionEndsARequestWithAnUnreadBody(t *testing.T) {
 	case <-ended:
 	case <-time.After(time.Minute):
 		t.Error("the request outlives its connection")
+	}
+}
+
+func TestBackendPausesUntilMemoryIsFreeOrItsConnectionCloses(t *testing.T) {
+	for _, closes := range []bool{false, true} {
+		faketime.Test(t, func(t *testing.T) {
+			s := &Server{MaxHeap: 1}
+			reclaimed := make(chan struct{})
+			s.guard.reclaimed.Store(&reclaimed)
+			socket, backend := net.Pipe()
+			c := s.PauseWithClients(socket)
+			var hasRead atomic.Bool
+			go func() {
+				_, err := c.Read(make([]byte, 1))
+				hasRead.Store(err == nil)
+			}()
+			if _, err := backend.Write([]byte{1}); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+			if hasRead.Load() {
+				t.Error("the read did not pause")
+			}
+			if closes {
+				c.Close()
+			} else {
+				close(reclaimed)
+			}
+			synctest.Wait()
+			if !hasRead.Load() {
+				t.Errorf("the read still pauses; the connection is closed: %t", closes)
+			}
+		})
 	}
 }

@@ -82,6 +82,9 @@ func (s *Server) Serve(ctx context.Context, logger *slog.Logger, ports ...Port) 
 	defer stop()
 
 	s.guard.log = logger
+	if s.MaxHeap > 0 {
+		s.workers.Go(func() { s.watchHeap(requests) })
+	}
 	s.startSockets(requests, logger)
 	servers := make([]*http.Server, len(ports))
 	errs := make([]error, len(ports))
