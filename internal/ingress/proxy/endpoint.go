@@ -275,7 +275,7 @@ func dial(ctx context.Context, address string, restricted bool) (net.Conn, error
 	d.Control = func(_, resolved string, _ syscall.RawConn) error {
 		return cmp.Or(allowed.check(resolved), checkDestination(resolved))
 	}
-	return dialOutsideZone(address, allowed.homeZone(), resolvConf, func(to string) (net.Conn, error) {
+	return dialWithSafeSearch(address, allowed.homeZone(), resolvConf, func(to string) (net.Conn, error) {
 		return d.DialContext(ctx, "tcp", to)
 	})
 }

@@ -32,7 +32,20 @@ func TestSearchListLeadsToNoTenantsHost(t *testing.T) {
 			}
 			return &net.TCPConn{}, nil
 		}
-		_, _ = dialOutsideZone(tt.host+":80", tt.zone, conf, dial) // only the attempts count
+		_, _ = dialWithSafeSearch(tt.host+":80", tt.zone, conf, dial) // only the attempts count
 		equal(t, tt.name, strings.Join(tried, " "), tt.want)
+	}
+}
+
+func TestNamespaceCapturesNoOutsideName(t *testing.T) {
+	conf := filepath.Join(t.TempDir(), "resolv.conf")
+	check(t, os.WriteFile(conf, []byte("search kube-system.svc.cluster.local svc.cluster.local cluster.local lan\noptions ndots:5\n"), 0o600))
+	for host, want := range map[string]string{
+		"auth.example.dev": "auth.example.dev.cluster.local. auth.example.dev.lan. auth.example.dev.",
+		"sso.auth.svc":     "sso.auth.svc.cluster.local. sso.auth.svc.lan. sso.auth.svc.",
+		"sso.auth":         "sso.auth",
+		"nas":              "nas.cluster.local. nas.lan. nas.",
+	} {
+		equal(t, host, strings.Join(namesToTry(host, "", conf), " "), want)
 	}
 }
