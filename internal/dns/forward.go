@@ -44,10 +44,16 @@ type forwarder struct {
 
 	mu      sync.Mutex
 	flights map[question]*flight
-	free    int                // how many more questions may be forwarded
-	waiting map[netip.Addr]int // the questions being forwarded, by client
+	free    int           // how many more questions may be forwarded
+	waiting map[asker]int // the questions being forwarded, by client and, without an address, by namespace
 
 	forwarded, hits, failures atomic.Uint64
+}
+
+// asker is a client whose questions are forwarded.
+type asker struct {
+	namespace string
+	addr      netip.Addr
 }
 
 type upstream struct {
@@ -73,7 +79,7 @@ type flight struct {
 
 func newForwarder(cfg Config) *forwarder {
 	return &forwarder{
-		cfg: cfg, free: max(1, cfg.Forwards), waiting: map[netip.Addr]int{},
+		cfg: cfg, free: max(1, cfg.Forwards), waiting: map[asker]int{},
 		cache: newCache(cfg.Cache), flights: map[question]*flight{}, send: once,
 	}
 }
@@ -161,11 +167,15 @@ func (f *forwarder) ask(ctx context.Context, req *dns.Msg, q dns.Question, from 
 		f.hits.Add(1)
 		return m, nil
 	}
-	if !f.acquire(from) {
+	client := asker{addr: from}
+	if f.cfg.Namespace != nil {
+		client.namespace = f.cfg.Namespace(from)
+	}
+	if !f.acquire(client) {
 		f.failures.Add(1)
 		return nil, errBusy
 	}
-	defer f.release(from)
+	defer f.release(client)
 	ctx, cancel := context.WithTimeout(ctx, f.cfg.Timeout)
 	defer cancel()
 	upstreams, _ := f.upstreamsOf(key.name)
@@ -194,26 +204,31 @@ func (f *forwarder) ask(ctx context.Context, req *dns.Msg, q dns.Question, from 
 	return fl.msg.Copy(), nil
 }
 
-// acquire reports whether a question of a client may be forwarded. A client gets at most as many slots as remain
-// free, so one pod cannot take all slots.
-func (f *forwarder) acquire(client netip.Addr) bool {
+// acquire reports whether a question of a client may be forwarded. One pod gets at most half of the free slots, and all pods of a
+// namespace get at most two thirds.
+func (f *forwarder) acquire(client asker) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.waiting[client] >= f.free {
+	if f.waiting[client]+f.waiting[asker{namespace: client.namespace}] >= 2*f.free {
 		return false
 	}
-	f.waiting[client]++
-	f.free--
+	f.countLocked(client, 1)
 	return true
 }
 
-func (f *forwarder) release(client netip.Addr) {
+func (f *forwarder) release(client asker) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.free++
-	f.waiting[client]--
-	if f.waiting[client] == 0 {
-		delete(f.waiting, client)
+	f.countLocked(client, -1)
+}
+
+func (f *forwarder) countLocked(client asker, n int) {
+	f.free -= n
+	for _, key := range []asker{client, {namespace: client.namespace}} {
+		f.waiting[key] += n
+		if f.waiting[key] == 0 {
+			delete(f.waiting, key)
+		}
 	}
 }
 

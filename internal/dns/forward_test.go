@@ -452,13 +452,24 @@ func TestNoUpstream(t *testing.T) {
 
 func TestOneClientLeavesSlotsToOthers(t *testing.T) {
 	f := newForwarder(Config{Forwards: 8, Cache: 1})
-	greedy, other := netip.MustParseAddr("10.244.0.1"), netip.MustParseAddr("10.244.0.2")
+	greedy, other := asker{"shop", netip.MustParseAddr("10.244.0.1")}, asker{"shop", netip.MustParseAddr("10.244.0.2")}
 	taken := 0
 	for f.acquire(greedy) {
 		taken++
 	}
 	if taken != 4 || !f.acquire(other) {
 		t.Errorf("one client takes %d of 8 slots, and %d are free", taken, f.free)
+	}
+}
+
+func TestOneNamespaceLeavesSlotsToOthers(t *testing.T) {
+	f := newForwarder(Config{Forwards: 90, Cache: 1})
+	for pod := range byte(100) {
+		for f.acquire(asker{"greedy", netip.AddrFrom4([4]byte{10, 244, 0, pod})}) {
+		}
+	}
+	if f.free != 30 {
+		t.Errorf("one namespace leaves %d of 90 slots, want 30", f.free)
 	}
 }
 

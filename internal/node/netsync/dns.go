@@ -29,11 +29,12 @@ func (s *Syncer) startDNS(ctx context.Context) {
 		return
 	}
 	server, err := dns.Open(dns.Config{
-		Domain:   s.cluster.Domain,
-		Listen:   listen,
-		Metrics:  s.queries,
-		Searches: s.searches,
-		Internal: s.resolvers.isInternal,
+		Domain:    s.cluster.Domain,
+		Listen:    listen,
+		Metrics:   s.queries,
+		Searches:  s.searches,
+		Namespace: s.namespaceOf,
+		Internal:  s.resolvers.isInternal,
 	})
 	if err != nil {
 		s.cfg.Log.Error("start DNS server failed", "err", err)
@@ -56,9 +57,22 @@ func (s *Syncer) startDNS(ctx context.Context) {
 	})
 }
 
-// searches implements dns.Config.Searches. Only the first query after a change takes the lock, so a pod's queries cannot
-// hold up the node's rules.
+// searches implements dns.Config.Searches.
 func (s *Syncer) searches(client netip.Addr, namespace string) bool {
+	return slices.Contains(s.searchedBy(client), namespace)
+}
+
+// namespaceOf implements dns.Config.Namespace.
+func (s *Syncer) namespaceOf(client netip.Addr) string {
+	if searched := s.searchedBy(client); len(searched) > 0 {
+		return searched[0]
+	}
+	return ""
+}
+
+// searchedBy returns the namespaces that a client searches, its own first. Only the first query after a change takes the lock, so a
+// pod's queries cannot hold up the node's rules.
+func (s *Syncer) searchedBy(client netip.Addr) []string {
 	all := s.searched.Load()
 	if all == nil {
 		s.mu.Lock()
@@ -68,7 +82,7 @@ func (s *Syncer) searches(client netip.Addr, namespace string) bool {
 		}
 		all = s.searched.Load()
 	}
-	return slices.Contains((*all)[client], namespace)
+	return (*all)[client]
 }
 
 // outdateNamesLocked drops what the DNS servers have derived from the view and the attached pods.

@@ -133,7 +133,7 @@ func endpoints(slice *discoveryv1.EndpointSlice) []dns.Endpoint {
 	return out
 }
 
-// Searches returns the namespaces whose aliases each client of the DNS server gets: the pod's own, and those in its search
+// Searches returns the namespaces whose aliases each client of the DNS server gets: the pod's own, then those in its search
 // list. addresses has the attached pods, by UID. Pods in the node's network cannot be told apart: they all ask from the
 // server's own addresses.
 func (v *View) Searches(addresses map[string][]netip.Addr, server []netip.Addr, domain string) map[netip.Addr][]string {
