@@ -39,7 +39,8 @@ func TestSearchListLeadsToNoTenantsHost(t *testing.T) {
 
 func TestNamespaceCapturesNoOutsideName(t *testing.T) {
 	conf := filepath.Join(t.TempDir(), "resolv.conf")
-	check(t, os.WriteFile(conf, []byte("search kube-system.svc.cluster.local svc.cluster.local cluster.local lan\noptions ndots:5\n"), 0o600))
+	const text = "search kube-system.svc.cluster.local svc.cluster.local cluster.local lan\noptions ndots:5\n"
+	check(t, os.WriteFile(conf, []byte(text), 0o600))
 	for host, want := range map[string]string{
 		"auth.example.dev": "auth.example.dev.cluster.local. auth.example.dev.lan. auth.example.dev.",
 		"sso.auth.svc":     "sso.auth.svc.cluster.local. sso.auth.svc.lan. sso.auth.svc.",

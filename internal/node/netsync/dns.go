@@ -29,11 +29,13 @@ func (s *Syncer) startDNS(ctx context.Context) {
 		return
 	}
 	server, err := dns.Open(dns.Config{
-		Domain:    s.cluster.Domain,
-		Listen:    listen,
-		Metrics:   s.queries,
-		Searches:  s.searches,
-		Namespace: s.namespaceOf,
+		Domain:  s.cluster.Domain,
+		Listen:  listen,
+		Metrics: s.queries,
+		Searches: func(client netip.Addr, namespace string) bool {
+			return slices.Contains(s.searchedBy(client), namespace)
+		},
+		Namespace: func(client netip.Addr) string { return cmp.Or(s.searchedBy(client)...) },
 		Internal:  s.resolvers.isInternal,
 	})
 	if err != nil {
@@ -55,19 +57,6 @@ func (s *Syncer) startDNS(ctx context.Context) {
 			s.netChanged.Retry()
 		}
 	})
-}
-
-// searches implements dns.Config.Searches.
-func (s *Syncer) searches(client netip.Addr, namespace string) bool {
-	return slices.Contains(s.searchedBy(client), namespace)
-}
-
-// namespaceOf implements dns.Config.Namespace.
-func (s *Syncer) namespaceOf(client netip.Addr) string {
-	if searched := s.searchedBy(client); len(searched) > 0 {
-		return searched[0]
-	}
-	return ""
 }
 
 // searchedBy returns the namespaces that a client searches, its own first. Only the first query after a change takes the lock, so a

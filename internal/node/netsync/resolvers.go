@@ -169,7 +169,7 @@ func (s *Syncer) startResolvers(ctx context.Context, want func(uid string) bool)
 	return failed
 }
 
-// composeNetworks returns the networks of a pod. As in searches, only the first query after a change takes the lock.
+// composeNetworks returns the networks of a pod. As in searchedBy, only the first query after a change takes the lock.
 func (s *Syncer) composeNetworks(uid string) []*dns.Network {
 	if all := s.networks.Load(); all != nil {
 		return (*all)[uid]
