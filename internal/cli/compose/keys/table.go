@@ -35,7 +35,8 @@ func serviceKeys() []row {
 		{works, "dns", "The resolvers for the names outside the service's networks. The first three count.", "", ""},
 		{works, "stop_grace_period", "The grace period; 10 s by default.", "", ""},
 		{works, "post_start post_start.{command,environment,working_dir,user} pre_stop pre_stop.{command,environment,working_dir,user}",
-			"Hooks. They run as the container's user; another user is refused.", "", ""},
+			"Hooks. They run as the container's user; another user is refused. Their `environment` is part of the pod, which the " +
+				"role `view` can read: put secrets into the service's `environment`.", "", ""},
 		{works, "pre_start pre_start.per_replica", "Init containers, which run for each new pod. Their other keys are those of a " +
 			"service; those that belong to the pod must not differ from the service's.", "", ""},
 		{works, "scale deploy.replicas", "Replicas, all on the project's node. Several replicas cannot have a host port.", "", ""},
