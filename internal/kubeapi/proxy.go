@@ -25,6 +25,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 	"github.com/wherry-project/wherry/internal/kubeapi/streaming"
 )
 
@@ -105,7 +106,7 @@ func (h *proxyHandler) transport(c *call, b api.Backend) *http.Transport {
 		// Pods use self-signed certificates, if any. As in Kubernetes, these are not
 		// verified.
 		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true, VerifyPeerCertificate: certparse.CheckChain}, // see above
-		DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: 1 << 20,
+		DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: connlimit.MaxResponseHeader,
 	}
 }
 

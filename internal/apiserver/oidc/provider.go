@@ -21,6 +21,7 @@ import (
 	"k8s.io/apiserver/pkg/apis/apiserver"
 
 	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 	"github.com/wherry-project/wherry/internal/base/outbound"
 )
 
@@ -48,7 +49,7 @@ func newProvider(i apiserver.Issuer, cfg Config) *provider {
 	p.transport = &http.Transport{
 		TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, VerifyPeerCertificate: certparse.CheckChain},
 		DialContext:     p.dial, Proxy: p.proxy,
-		DisableKeepAlives: true, TLSHandshakeTimeout: fetchTimeout, MaxResponseHeaderBytes: maxDocument,
+		DisableKeepAlives: true, TLSHandshakeTimeout: fetchTimeout, MaxResponseHeaderBytes: connlimit.MaxResponseHeader,
 	}
 	if i.CertificateAuthority != "" {
 		p.transport.TLSClientConfig.RootCAs = x509.NewCertPool()

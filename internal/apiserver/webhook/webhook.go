@@ -25,6 +25,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 	"github.com/wherry-project/wherry/internal/base/safejson"
 	"github.com/wherry-project/wherry/internal/base/tlsclient"
 )
@@ -223,7 +224,7 @@ func (c *Client) newTransport(s Server, identity *tls.Certificate) (*http.Transp
 			NextProtos:            []string{"http/1.1"},
 			VerifyPeerCertificate: certparse.CheckChain,
 		},
-		IdleConnTimeout: idle, MaxIdleConnsPerHost: 16, MaxResponseHeaderBytes: 1 << 20,
+		IdleConnTimeout: idle, MaxIdleConnsPerHost: 16, MaxResponseHeaderBytes: connlimit.MaxResponseHeader,
 		Proxy:               http.ProxyFromEnvironment,
 		TLSHandshakeTimeout: handshakeTimeout,
 	}

@@ -13,6 +13,7 @@ import (
 	"net/url"
 
 	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 )
 
 // maxResponse limits how much of a server's response is read, in bytes.
@@ -58,7 +59,7 @@ func (r Repository) uploadToDirectory(ctx context.Context, dir string, files []f
 	if err != nil {
 		return err
 	}
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, MaxResponseHeaderBytes: connlimit.MaxResponseHeader}}
 	return uploadByREST(ctx, client, u.JoinPath(r.Name), files)
 }
 
@@ -72,7 +73,7 @@ func newClient(cas string) (*http.Client, error) {
 			return nil, errors.New("--credentials-file: the certificates are not valid")
 		}
 	}
-	return &http.Client{Transport: &http.Transport{TLSClientConfig: config}}, nil
+	return &http.Client{Transport: &http.Transport{TLSClientConfig: config, MaxResponseHeaderBytes: connlimit.MaxResponseHeader}}, nil
 }
 
 func uploadByREST(ctx context.Context, client *http.Client, repository *url.URL, files []file) error {

@@ -8,6 +8,10 @@ import (
 	"sync/atomic"
 )
 
+// MaxResponseHeader limits the header of a response that a daemon reads, in bytes. Short fields take twenty times their size in
+// memory, and net/http's own limit is 10 MiB.
+const MaxResponseHeader = 64 << 10
+
 // Listener returns a listener with at most limit open connections. It never stops accepting, because idle connections
 // could then block the port. Instead it closes a connection of the client with the most connections: the connection
 // that has been quiet for the longest time. A client is an IPv4 address or an IPv6 /64.

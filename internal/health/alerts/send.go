@@ -12,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 	"github.com/wherry-project/wherry/internal/report"
 )
 
@@ -55,7 +56,9 @@ func (s Sender) post(ctx context.Context, r report.Receiver, m *message) error {
 		password, _ := user.Password()
 		request.SetBasicAuth(user.Username(), password)
 	}
-	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: s.Dial, DisableKeepAlives: true}
+	transport := &http.Transport{
+		Proxy: http.ProxyFromEnvironment, DialContext: s.Dial, DisableKeepAlives: true, MaxResponseHeaderBytes: connlimit.MaxResponseHeader,
+	}
 	resp, err := transport.RoundTrip(request)
 	if err != nil {
 		return err

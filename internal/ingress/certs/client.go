@@ -22,6 +22,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 	"github.com/wherry-project/wherry/internal/ingress/kube"
 	"github.com/wherry-project/wherry/internal/routing"
 )
@@ -64,6 +65,7 @@ func (c *client) date(ctx context.Context) (time.Time, error) {
 	}
 	transport := &http.Transport{
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: c.issuer().TrustedRoots}, DisableKeepAlives: true,
+		MaxResponseHeaderBytes: connlimit.MaxResponseHeader,
 	}
 	resp, err := (&http.Client{Transport: transport, Timeout: 30 * time.Second}).Do(req)
 	if err != nil {

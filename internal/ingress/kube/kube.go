@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -61,7 +62,9 @@ func InCluster() (*Client, error) {
 		return nil, errors.New("KUBERNETES_SERVICE_HOST or KUBERNETES_SERVICE_PORT is not set; run this program in a pod")
 	}
 	// With HTTP/1.1, a request that times out closes its connection, so the next request can reach another member.
-	transport := &http.Transport{DialTLSContext: dial, IdleConnTimeout: 10 * time.Second}
+	transport := &http.Transport{
+		DialTLSContext: dial, IdleConnTimeout: 10 * time.Second, MaxResponseHeaderBytes: connlimit.MaxResponseHeader,
+	}
 	return New("https://"+net.JoinHostPort(host, port), &http.Client{Transport: transport}, func() (string, error) {
 		token, err := os.ReadFile(accountDir + "token")
 		return strings.TrimSpace(string(token)), err

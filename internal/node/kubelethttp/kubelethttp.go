@@ -110,7 +110,7 @@ func serve(ctx context.Context, cfg Config, l net.Listener) error {
 func server(ctx context.Context, cfg Config, may func(Config, *http.Request) error) *http.Server {
 	return &http.Server{
 		Handler: handler(cfg, may), ReadHeaderTimeout: 10 * time.Second, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout,
-		IdleTimeout: time.Minute, MaxHeaderBytes: 64 << 10, ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
+		IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10, ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 		BaseContext: func(net.Listener) context.Context { return ctx },
 	}
 }

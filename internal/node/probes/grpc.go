@@ -9,6 +9,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 )
 
 // GRPC returns a check that uses the standard gRPC health service at address (host:port) to ask
@@ -17,7 +19,7 @@ func GRPC(address, service, agent string) Check {
 	return func(ctx context.Context) (Result, string) {
 		conn, err := grpc.NewClient("passthrough:///"+address,
 			grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithUserAgent(agent), grpc.WithNoProxy(),
-			grpc.WithMaxHeaderListSize(maxHeaders), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxBody)))
+			grpc.WithMaxHeaderListSize(connlimit.MaxResponseHeader), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxBody)))
 		if err != nil {
 			return Failure, fmt.Sprintf("error: failed to connect service %q: %v", address, err)
 		}

@@ -12,14 +12,12 @@ import (
 	"strconv"
 
 	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 	"github.com/wherry-project/wherry/internal/base/tlsclient"
 )
 
 // maxBody is how much of a response body is read, in bytes.
 const maxBody = 10 << 10
-
-// maxHeaders limits the headers of a response, in bytes. Short headers take ten times their size in memory.
-const maxHeaders = 64 << 10
 
 // maxRedirects is the maximum number of redirects followed within one host.
 const maxRedirects = 10
@@ -70,7 +68,7 @@ func (h HTTP) Get(ctx context.Context) (status int, body string, err error) {
 	}
 	transport := &http.Transport{
 		DisableKeepAlives:      true,
-		MaxResponseHeaderBytes: maxHeaders,
+		MaxResponseHeaderBytes: connlimit.MaxResponseHeader,
 		// As in Kubernetes, the address is the identity.
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true, VerifyPeerCertificate: certparse.CheckChain},
 	}

@@ -13,10 +13,11 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 )
 
-// maxHead bounds the request or status line and header of a message, in bytes.
-const maxHead = 1 << 20
+// maxHead bounds the request line and the header of a request, in bytes.
+const maxHead = 256 << 10
 
 // requests forwards the HTTP/1 requests of one connection to a backend and authorizes the method of
 // each. A refused or malformed request ends the connection.
@@ -46,7 +47,7 @@ func (r *requests) serve(ctx context.Context) error {
 			}
 			return conn, err
 		},
-		DisableCompression: true, MaxConnsPerHost: 1, MaxResponseHeaderBytes: maxHead,
+		DisableCompression: true, MaxConnsPerHost: 1, MaxResponseHeaderBytes: connlimit.MaxResponseHeader,
 	}
 	defer transport.CloseIdleConnections()
 	head := &io.LimitedReader{R: r.in}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 	"github.com/wherry-project/wherry/internal/base/outbound"
 	"github.com/wherry-project/wherry/internal/base/tlsclient"
 )
@@ -174,7 +175,7 @@ func (c *client) transport(req *http.Request) (*http.Transport, error) {
 		Proxy: http.ProxyURL(proxy), DialContext: dialer.DialContext, TLSClientConfig: conf,
 		TLSHandshakeTimeout:    15 * time.Second,
 		ResponseHeaderTimeout:  time.Minute,
-		MaxResponseHeaderBytes: 1 << 20,
+		MaxResponseHeaderBytes: connlimit.MaxResponseHeader,
 		IdleConnTimeout:        30 * time.Second, MaxIdleConnsPerHost: 8,
 	}
 	tlsclient.Configure(t)

@@ -257,6 +257,7 @@ func (c *checker) body(f source) error {
 		b.parsedTexts()
 		b.oneTransport()
 		b.oneKeyParser()
+		b.limitedHeaders()
 		b.oneWayToVolumes()
 		b.mixedConditions()
 		b.methodCounts()
