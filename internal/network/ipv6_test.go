@@ -118,3 +118,45 @@ func TestRouterAdvertisements(t *testing.T) {
 		}
 	}
 }
+
+// Clients stands in for a published port, which also lets other machines reach a pod.
+func TestForgedIPv6Sources(t *testing.T) {
+	l := newLab(t)
+	ns, cfg := l.dualStack()
+	cfg.Clients = []netip.Prefix{prefix("fd00::/64"), prefix("::/16")}
+	n := l.node(ns)
+	l.apply(n, cfg)
+	a := l.attach(n, "a")
+	var eth *net.Interface
+	if err := netns.Do(ns, func() (err error) {
+		eth, err = net.InterfaceByName("eth0")
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	var pod net.PacketConn
+	if err := netns.Do(a.NetNS, func() (err error) {
+		pod, err = net.ListenIP("ip6:58", nil)
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	defer pod.Close()
+	stranger := l.host("h9", "10.0.0.9/24")
+	l.serve(ns, ":80")
+	l.wantSeen(stranger, "10.0.0.1:80", "10.0.0.9") // the switch forwards frames from now on
+	const forged, honest = 200, 201
+	for _, packet := range [][]byte{
+		icmp6("fd00::1", "fd00:1::1", forged), icmp6("::ffff:10.244.1.7", "fd00:1::1", forged), icmp6("fd00::9", "fd00:1::1", honest),
+	} {
+		l.sendFrame(stranger, eth.HardwareAddr, unix.ETH_P_IPV6, packet)
+	}
+	if err := pod.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
+		t.Fatal(err)
+	}
+	for b := make([]byte, 200); b[0] != honest; {
+		if _, from, err := pod.ReadFrom(b); err != nil || b[0] == forged {
+			t.Fatalf("the pod has received type %d from %v: %v", b[0], from, err)
+		}
+	}
+}

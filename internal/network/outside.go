@@ -86,15 +86,25 @@ func addOutside(t *nft.Table, cfg Config, s senders, tunnel bool) {
 		macs.Elements = append(macs.Elements, nft.Element{Key: nft.MAC(mac)})
 	}
 	t.Sets = append(t.Sets, macs, t.Family.AddrSet(setSegment, s.nodes))
-	t.Chains = append(t.Chains, fromOutside(t.Family, cfg, s, tunnel), nft.Chain{
-		// A host port or a node port must not pass on a node's address that another machine has forged. Answers pass, because
-		// the other machine may be the address's real owner.
-		Name: "forged-nodes", Hook: &nft.Hook{Type: "filter", At: nft.Forward, Priority: nft.PriorityFilter},
-		Rules: []nft.Rule{{nft.Established(), nft.Do(nft.Verdict{Action: nft.Accept})}, {
-			nft.In(setSegment, nft.Fields(nft.SourceAddr)...), nft.LinkLike(nft.OutputLink, podLinkPrefix),
-			nft.IsNot(nft.InputLink, nft.IfName(vxlanName)), nft.SenderNotIn(setMACs), nft.Do(nft.Verdict{Action: nft.Drop}),
-		}},
-	})
+	t.Chains = append(t.Chains, fromOutside(t.Family, cfg, s, tunnel), forgedNodes(t.Family))
+}
+
+// forgedNodes keeps a host port or a node port from passing on a node's address that another machine has forged. Answers pass, because
+// the other machine may be the address's real owner.
+func forgedNodes(family nft.Family) nft.Chain {
+	drop := nft.Do(nft.Verdict{Action: nft.Drop})
+	toPod := nft.LinkLike(nft.OutputLink, podLinkPrefix)
+	rules := []nft.Rule{
+		{nft.Established(), nft.Do(nft.Verdict{Action: nft.Accept})},
+		{
+			nft.In(setSegment, nft.Fields(nft.SourceAddr)...), toPod, nft.IsNot(nft.InputLink, nft.IfName(vxlanName)),
+			nft.SenderNotIn(setMACs), drop,
+		},
+	}
+	if family == nft.IPv6 { // the kernel does this by itself only for IPv4
+		rules = append(rules, nft.Rule{toPod, nft.FromLocal(), drop})
+	}
+	return nft.Chain{Name: "forged-nodes", Hook: &nft.Hook{Type: "filter", At: nft.Forward, Priority: nft.PriorityFilter}, Rules: rules}
 }
 
 // fromOutside runs before any address is translated. The chains from-pods and vxlan check the packets of the links that it trusts.
@@ -109,6 +119,8 @@ func fromOutside(family nft.Family, cfg Config, s senders, tunnel bool) nft.Chai
 	}
 	rules := []nft.Rule{{nft.Is(nft.InputLink, nft.IfName("lo")), accept}}
 	rules = append(rules, dropRanges(prefixes(family, "127.0.0.0/8"))...) // see routeLoopback
+	// A program with a dual-stack socket would take an IPv4-mapped source for that IPv4 address.
+	rules = append(rules, dropRanges(prefixes(family, "::ffff:0:0/96"))...)
 	rules = append(rules,
 		nft.Rule{nft.LinkLike(nft.InputLink, podLinkPrefix), accept},
 		nft.Rule{nft.Is(nft.InputLink, nft.IfName(vxlanName)), accept},

@@ -60,7 +60,13 @@ func (l *lab) send(ns, from, to string, data []byte) {
 // because it has CAP_NET_RAW.
 func (l *lab) sendRaw(pod Pod, etherType uint16, packet []byte) {
 	l.t.Helper()
-	err := netns.Do(pod.NetNS, func() error {
+	l.sendFrame(pod.NetNS, gatewayMAC(), etherType, packet)
+}
+
+// sendFrame sends an arbitrary packet through the link eth0 of a namespace.
+func (l *lab) sendFrame(ns string, mac net.HardwareAddr, etherType uint16, packet []byte) {
+	l.t.Helper()
+	err := netns.Do(ns, func() error {
 		eth, err := net.InterfaceByName(podLink)
 		if err != nil {
 			return err
@@ -71,7 +77,7 @@ func (l *lab) sendRaw(pod Pod, etherType uint16, packet []byte) {
 		}
 		defer unix.Close(fd)
 		to := &unix.SockaddrLinklayer{Protocol: etherType<<8 | etherType>>8, Ifindex: eth.Index, Halen: 6}
-		copy(to.Addr[:], gatewayMAC())
+		copy(to.Addr[:], mac)
 		return unix.Sendto(fd, packet, 0, to)
 	})
 	if err != nil {
