@@ -34,6 +34,8 @@ type tracked struct {
 	Lasted  time.Duration `json:"lasted,omitempty"`
 	// Alert is the message about its beginning, until the message about its end.
 	Alert *Change `json:"alert,omitempty"`
+	// OutageAnnounced reports whether Alert was about a problem that affected another namespace.
+	OutageAnnounced bool `json:"outageAnnounced,omitempty"`
 	// Rounds counts the messages about its end.
 	Rounds int `json:"rounds,omitempty"`
 }
@@ -60,6 +62,7 @@ func (s *State) observe(found *problems.Report, grace time.Duration, now time.Ti
 		}
 		t.observePresent(now)
 		if t.isDue(p, grace, now) && !slices.Contains(due, t) {
+			t.OutageAnnounced = p.AffectsOthers()
 			due = append(due, t)
 			described = append(described, p.Problem)
 		}
@@ -158,14 +161,18 @@ func (t *tracked) observePresent(now time.Time) {
 }
 
 // isDue reports whether a problem has yet to be announced, and has been present for the grace period in total. An outage of another
-// namespace also counts by its own age, because a tenant can replace its cause again and again.
+// namespace also counts by its own age, because a tenant can replace its cause again and again. Such an outage is due
+// even if its cause was announced before, since nobody may have cared about a tenant's own problem.
 func (t *tracked) isDue(p problems.Problem, grace time.Duration, now time.Time) bool {
 	if p.Root.Routine {
 		grace *= routineFactor
 	}
 	outage := p.AffectsOthersSince()
 	outageHasLasted := !outage.IsZero() && now.Sub(outage) >= grace
-	return t.Alert == nil && (outageHasLasted || t.Lasted+now.Sub(t.Changed) >= grace)
+	if t.Alert != nil {
+		return outageHasLasted && !t.OutageAnnounced
+	}
+	return outageHasLasted || t.Lasted+now.Sub(t.Changed) >= grace
 }
 
 func (s *State) announce(t *tracked, p *wherryv1.Problem) {

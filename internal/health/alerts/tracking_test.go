@@ -144,6 +144,24 @@ func TestOutageWithEverNewCausesIsAnnounced(t *testing.T) {
 	}
 }
 
+func TestOutageWithAnAnnouncedCauseIsAnnouncedOnce(t *testing.T) {
+	s := State{Problems: map[string]*tracked{}}
+	for minute := range 60 {
+		cause := finding("eve", "app")
+		found := reportOf(cause)
+		if minute >= 20 {
+			outage := finding("shop", "web")
+			outage.Since = noon.Add(20 * time.Minute)
+			outage.Parent = cause
+			found = reportOf(cause, outage)
+		}
+		s.observe(found, testGrace, noon.Add(time.Duration(minute)*time.Minute), unchecked)
+	}
+	if len(s.Changes) != 2 || s.Changes[0].Affects != "" || s.Changes[1].Affects == "" {
+		t.Errorf("got %+v, want the cause, and then the cause with the outage", s.Changes)
+	}
+}
+
 func TestTrackedProblemsAreLimited(t *testing.T) {
 	tests := []struct {
 		name         string
