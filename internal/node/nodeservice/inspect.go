@@ -116,7 +116,7 @@ func imageDetails(d images.Details, ref string) *wherryv1.ImageDetails {
 		ExposedPorts: c.ExposedPorts,
 		Volumes:      c.Volumes,
 		StopSignal:   c.StopSignal,
-		Labels:       c.Labels,
+		Labels:       d.Labels,
 		Shell:        d.Shell,
 	}
 	if h := d.Healthcheck; h != nil {

@@ -88,15 +88,14 @@ type Image struct {
 
 // ContainerConfig contains the image's defaults for containers, which a pod can override.
 type ContainerConfig struct {
-	Entrypoint   []string          `json:"entrypoint,omitempty"`
-	Cmd          []string          `json:"cmd,omitempty"`
-	Env          []string          `json:"env,omitempty"` // NAME=value
-	WorkingDir   string            `json:"workingDir,omitempty"`
-	User         string            `json:"user,omitempty"` // user[:group], names or numbers
-	StopSignal   string            `json:"stopSignal,omitempty"`
-	Volumes      []string          `json:"volumes,omitempty"`      // sorted
-	ExposedPorts []string          `json:"exposedPorts,omitempty"` // 80/tcp, sorted
-	Labels       map[string]string `json:"labels,omitempty"`
+	Entrypoint   []string `json:"entrypoint,omitempty"`
+	Cmd          []string `json:"cmd,omitempty"`
+	Env          []string `json:"env,omitempty"` // NAME=value
+	WorkingDir   string   `json:"workingDir,omitempty"`
+	User         string   `json:"user,omitempty"` // user[:group], names or numbers
+	StopSignal   string   `json:"stopSignal,omitempty"`
+	Volumes      []string `json:"volumes,omitempty"`      // sorted
+	ExposedPorts []string `json:"exposedPorts,omitempty"` // 80/tcp, sorted
 }
 
 // PinnedName returns a name that always refers to this image: repository and digest if known, else

@@ -116,7 +116,7 @@ func TestPull(t *testing.T) {
 	if !slices.Equal(c.Entrypoint, []string{"/app"}) || !slices.Equal(c.Cmd, []string{"run"}) || c.User != "web" ||
 		c.WorkingDir != "/srv" ||
 		c.StopSignal != "SIGINT" || !slices.Equal(c.Env, []string{"A=b"}) || !slices.Equal(c.Volumes, []string{"/data", "/z"}) ||
-		c.Labels["k"] != "v" {
+		must(b.Inspect(name))(t).Labels["k"] != "v" {
 		t.Errorf("config %+v", c)
 	}
 	if len(img.Layers) != 2 {

@@ -20,6 +20,7 @@ const maxAccountFile = 1 << 20
 type Details struct {
 	Image
 	OS, Architecture, Variant string
+	Labels                    map[string]string
 	Shell                     []string
 	Healthcheck               *Healthcheck // nil if the image has none
 	Users, Groups             []Account    // in the order of /etc/passwd and /etc/group
@@ -62,6 +63,7 @@ func (d *disk) details(r *record) (Details, error) {
 	var file struct {
 		platform
 		Config struct {
+			Labels      map[string]string
 			Shell       []string
 			Healthcheck *Healthcheck
 		} `json:"config"`
@@ -83,6 +85,7 @@ func (d *disk) details(r *record) (Details, error) {
 		OS:           file.OS,
 		Architecture: file.Architecture,
 		Variant:      file.Variant,
+		Labels:       file.Config.Labels,
 		Shell:        file.Config.Shell,
 		Healthcheck:  file.Config.Healthcheck,
 		Users:        accounts(passwd, 2),

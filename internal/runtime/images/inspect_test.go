@@ -27,6 +27,7 @@ func TestInspect(t *testing.T) {
 	}
 	want := Details{
 		Image: must(b.Pull(t.Context(), name))(t), OS: "linux", Architecture: runtime.GOARCH,
+		Labels:      spec.Labels,
 		Healthcheck: &Healthcheck{Test: spec.Healthcheck.Test, Interval: time.Second, Retries: 4},
 		Users:       []Account{{Name: "root"}, {Name: "web", ID: 1000, GID: 1000}},
 		Groups:      []Account{{Name: "root"}, {Name: "logs", ID: 7}},

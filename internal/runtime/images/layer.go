@@ -111,6 +111,9 @@ func unpack(ctx context.Context, blob io.Reader, dir, diff string) (bare string,
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer func() {
+		if errors.Is(err, zstd.ErrWindowSizeExceeded) || errors.Is(err, zstd.ErrDecoderSizeExceeded) {
+			err = fmt.Errorf("the layer needs a zstd window above %d MiB; compress it without --long or --ultra: %w", maxWindow>>20, err)
+		}
 		if err != nil {
 			err = errors.Join(fmt.Errorf("unpack: %w", err), os.RemoveAll(dir))
 		}
@@ -158,6 +161,9 @@ func apply(ctx context.Context, u *unpacker, r *recorder) (int64, error) {
 	return bytes, err
 }
 
+// maxWindow limits the memory for each zstd layer that is being unpacked. RFC 8878 asks encoders to use at most 8 MiB.
+const maxWindow = 32 << 20
+
 // decompress returns the uncompressed content of a layer. It detects the compression.
 func decompress(r io.Reader) (io.ReadCloser, error) {
 	br := bufio.NewReaderSize(r, 64<<10)
@@ -173,7 +179,7 @@ func decompress(r io.Reader) (io.ReadCloser, error) {
 		}
 		return z, nil
 	case bytes.Equal(magic, []byte{0x28, 0xb5, 0x2f, 0xfd}):
-		z, err := zstd.NewReader(br, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(128<<20))
+		z, err := zstd.NewReader(br, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow))
 		if err != nil {
 			return nil, err
 		}

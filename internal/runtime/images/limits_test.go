@@ -3,6 +3,7 @@ package images
 import (
 	"archive/tar"
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -17,13 +18,33 @@ func TestDocumentsAreLimited(t *testing.T) {
 	for _, tt := range []struct{ name, config, layers, want string }{
 		{"many layers", "", strings.Repeat(",{}", 70_000), "list elements"},
 		{"many variables", `"Env":[""` + strings.Repeat(`,""`, 70_000) + "]", "", "list elements"},
-		{"a label that grows in the index", `"Labels":{"a":"` + strings.Repeat("<", 200_000) + `"}`, "", "labels"},
+		{"a variable that grows in the index", `"Env":["` + strings.Repeat("<", 20_000) + `"]`, "", "variables"},
+		{"short variables", `"Env":[""` + strings.Repeat(`,""`, 5000) + "]", "", "variables"},
 	} {
 		config := fmt.Appendf(nil, `{"os":"linux","config":{%s},"rootfs":{"diff_ids":[%q]}}`, tt.config, digest)
 		raw := fmt.Appendf(nil, `{"config":{"digest":%q},"layers":[{"digest":%q}%s]}`, digestOf(config), digest, tt.layers)
 		if _, err := newBundle(raw, config, "linux", ""); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: got %v, want an error about %s", tt.name, err, tt.want)
 		}
+	}
+}
+
+// The index is always in memory, and buildpacks write labels of hundreds of KiB.
+func TestLabelsStayOutOfTheIndex(t *testing.T) {
+	digest := digestOf(nil)
+	config := fmt.Appendf(nil, `{"os":"linux","config":{"Labels":{"a":%q}},"rootfs":{"diff_ids":[%q]}}`, strings.Repeat("x", 1<<20), digest)
+	raw := fmt.Appendf(nil, `{"config":{"digest":%q},"layers":[{"digest":%q}]}`, digestOf(config), digest)
+	b := must(newBundle(raw, config, "linux", ""))(t)
+	if size := len(must(json.Marshal(b.record(nil)))(t)); size > 1000 {
+		t.Errorf("the record has %d bytes", size)
+	}
+}
+
+func TestWindowOfALayerIsLimited(t *testing.T) {
+	const frame = "\x28\xb5\x2f\xfd" + "\x00\x88" + "\x01\x00\x00" // a window of 128 MiB, and an empty last block
+	_, _, err := unpack(t.Context(), strings.NewReader(frame), t.TempDir()+"/layer", digestOf(nil))
+	if err == nil || !strings.Contains(err.Error(), "without --long") {
+		t.Errorf("got %v, want an error about the window", err)
 	}
 }
 

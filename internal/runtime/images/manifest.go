@@ -31,9 +31,9 @@ const (
 
 // Limits for images.
 const (
-	maxDocument = 8 << 20 // a manifest, config or archive index, in bytes
-	maxCommas   = 1 << 16 // in a document
-	maxRecord   = 1 << 20 // bytes that the index holds of an image's documents
+	maxDocument = 8 << 20  // a manifest, config or archive index, in bytes
+	maxCommas   = 1 << 16  // in a document
+	maxRecord   = 64 << 10 // bytes that the index holds of an image's documents
 	maxLayers   = 127
 	maxVolumes  = 127 // each is a mount
 	maxIndexes  = 3   // one inside the other
@@ -92,7 +92,6 @@ type configFile struct {
 		StopSignal   string
 		Volumes      map[string]struct{}
 		ExposedPorts map[string]struct{}
-		Labels       map[string]string
 	} `json:"config"`
 	RootFS struct {
 		DiffIDs []string `json:"diff_ids"`
@@ -232,9 +231,14 @@ func (b *bundle) check(wantOS, wantArch string) error {
 
 // checkRecordSize limits the parts of the documents that go into the index, which is always in memory.
 func (b *bundle) checkRecordSize() error {
-	parts, err := json.Marshal([]any{b.config.Config, b.mediaType, b.manifest.Layers})
-	if len(parts) > maxRecord {
-		return fmt.Errorf("the image's labels, variables and other settings have %d bytes; the maximum is %d", len(parts), maxRecord)
+	const stringHeader = 16
+	parts := []any{b.config.Config, b.mediaType}
+	for _, l := range b.manifest.Layers {
+		parts = append(parts, l.MediaType)
+	}
+	text, err := json.Marshal(parts)
+	if size := len(text) + stringHeader*bytes.Count(text, []byte(`",`)); size > maxRecord {
+		return fmt.Errorf("the image's command, variables, ports and volumes take %d bytes; the maximum is %d", size, maxRecord)
 	}
 	return err
 }
@@ -267,7 +271,7 @@ func (b *bundle) record(layers []layer) *record {
 	c := &b.config.Config
 	r.Config = ContainerConfig{
 		Entrypoint: c.Entrypoint, Cmd: c.Cmd, Env: c.Env, WorkingDir: c.WorkingDir,
-		User: c.User, StopSignal: c.StopSignal, Labels: c.Labels,
+		User: c.User, StopSignal: c.StopSignal,
 		Volumes:      slices.Sorted(maps.Keys(c.Volumes)),
 		ExposedPorts: slices.Sorted(maps.Keys(c.ExposedPorts)),
 	}
