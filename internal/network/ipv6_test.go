@@ -142,14 +142,14 @@ func TestForgedIPv6Sources(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer pod.Close()
-	stranger := l.host("h9", "10.0.0.9/24")
+	outsider := l.host("h9", "10.0.0.9/24")
 	l.serve(ns, ":80")
-	l.wantSeen(stranger, "10.0.0.1:80", "10.0.0.9") // the switch forwards frames from now on
+	l.wantSeen(outsider, "10.0.0.1:80", "10.0.0.9") // the switch forwards frames from now on
 	const forged, honest = 200, 201
 	for _, packet := range [][]byte{
 		icmp6("fd00::1", "fd00:1::1", forged), icmp6("::ffff:10.244.1.7", "fd00:1::1", forged), icmp6("fd00::9", "fd00:1::1", honest),
 	} {
-		l.sendFrame(stranger, eth.HardwareAddr, unix.ETH_P_IPV6, packet)
+		l.sendFrame(outsider, eth.HardwareAddr, unix.ETH_P_IPV6, packet)
 	}
 	if err := pod.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
