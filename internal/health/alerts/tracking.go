@@ -36,6 +36,8 @@ type tracked struct {
 	Alert *Change `json:"alert,omitempty"`
 	// OutageAnnounced reports whether Alert was about a problem that affected another namespace.
 	OutageAnnounced bool `json:"outageAnnounced,omitempty"`
+	// Worsened is since when a problem whose Alert is a warning has been critical.
+	Worsened time.Time `json:"worsened,omitzero"`
 	// Rounds counts the messages about its end.
 	Rounds int `json:"rounds,omitempty"`
 }
@@ -61,6 +63,7 @@ func (s *State) observe(found *problems.Report, grace time.Duration, now time.Ti
 			continue
 		}
 		t.observePresent(now)
+		t.observeSeverity(p, now)
 		if t.isDue(p, grace, now) && !slices.Contains(due, t) {
 			t.OutageAnnounced = p.AffectsOthers()
 			due = append(due, t)
@@ -160,9 +163,19 @@ func (t *tracked) observePresent(now time.Time) {
 	}
 }
 
+func (t *tracked) observeSeverity(p problems.Problem, now time.Time) {
+	isWorse := t.Alert != nil && t.Alert.Severity != report.Critical && report.Severity(p.Severity) == report.Critical
+	switch {
+	case !isWorse:
+		t.Worsened = time.Time{}
+	case t.Worsened.IsZero() || t.Worsened.After(now):
+		t.Worsened = now
+	}
+}
+
 // isDue reports whether a problem has yet to be announced, and has been present for the grace period in total. An outage of another
-// namespace also counts by its own age, because a tenant can replace its cause again and again. Such an outage is due
-// even if its cause was announced before, since nobody may have cared about a tenant's own problem.
+// namespace also counts by its own age, because a tenant can replace its cause again and again. An announced problem is due
+// again once it has been critical, or has affected another namespace, for the grace period: the first message did not say so.
 func (t *tracked) isDue(p problems.Problem, grace time.Duration, now time.Time) bool {
 	if p.Root.Routine {
 		grace *= routineFactor
@@ -170,7 +183,8 @@ func (t *tracked) isDue(p problems.Problem, grace time.Duration, now time.Time) 
 	outage := p.AffectsOthersSince()
 	outageHasLasted := !outage.IsZero() && now.Sub(outage) >= grace
 	if t.Alert != nil {
-		return outageHasLasted && !t.OutageAnnounced
+		isCritical := !t.Worsened.IsZero() && now.Sub(t.Worsened) >= grace
+		return isCritical || outageHasLasted && !t.OutageAnnounced
 	}
 	return outageHasLasted || t.Lasted+now.Sub(t.Changed) >= grace
 }
@@ -199,6 +213,7 @@ func (s *State) observeAbsent(id string, grace time.Duration, now time.Time) {
 		presence := max(now.Sub(t.Changed), 0)
 		t.Lasted += min(presence, routineFactor*grace)
 		t.Present = false
+		t.Worsened = time.Time{}
 		t.Changed = now
 	}
 	away := now.Sub(t.Changed)

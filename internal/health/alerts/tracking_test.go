@@ -162,6 +162,22 @@ func TestOutageWithAnAnnouncedCauseIsAnnouncedOnce(t *testing.T) {
 	}
 }
 
+func TestWarningThatStaysCriticalIsAnnouncedOnceMore(t *testing.T) {
+	s := State{Problems: map[string]*tracked{}}
+	for minute := range 60 {
+		f := finding("shop", "web")
+		isBriefly := minute == 10 || minute == 15
+		f.Critical = isBriefly || minute >= 20
+		s.observe(reportOf(f), testGrace, noon.Add(time.Duration(minute)*time.Minute), unchecked)
+		if minute == 24 && s.Count != 1 {
+			t.Errorf("before the problem has been critical for the grace period: %+v", s.Changes)
+		}
+	}
+	if len(s.Changes) != 2 || !s.Changes[1].urgent() {
+		t.Errorf("got %+v, want a warning, and then a critical problem", s.Changes)
+	}
+}
+
 func TestTrackedProblemsAreLimited(t *testing.T) {
 	tests := []struct {
 		name         string
