@@ -144,7 +144,7 @@ func unpack(ctx context.Context, blob io.Reader, dir, diff string) (bare string,
 
 // apply creates the files of a tar, and returns their total size.
 func apply(ctx context.Context, u *unpacker, r *recorder) (int64, error) {
-	bytes, err := archive.Apply(ctx, u.root, r,
+	bytes, err := archive.Apply(withoutLog(ctx), u.root, r,
 		archive.WithFilter(func(h *tar.Header) (bool, error) {
 			if err := u.filter(h); err != nil {
 				return false, err

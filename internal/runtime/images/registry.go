@@ -114,9 +114,14 @@ func (r *repository) locator() string {
 	return cmp.Or(r.upstream, r.name.Registry) + "/" + r.name.Repository
 }
 
+// withoutLog silences containerd's libraries, whose messages a registry or a layer can cause in any number.
+func withoutLog(ctx context.Context) context.Context {
+	return log.WithLogger(ctx, logrus.NewEntry(&logrus.Logger{Out: io.Discard, Level: logrus.PanicLevel}))
+}
+
 // call lets use make the request q with containerd's resolver, and repeats it after a temporary error.
 func (r *repository) call(ctx context.Context, q request, use func(context.Context, remotes.Resolver) error) error {
-	ctx = log.WithLogger(ctx, logrus.NewEntry(&logrus.Logger{Out: io.Discard, Level: logrus.PanicLevel}))
+	ctx = withoutLog(ctx)
 	delay := backoff.Backoff{First: 200 * time.Millisecond, Last: time.Second}
 	for try := 1; ; try++ {
 		e := &exchange{repo: r, request: q}
