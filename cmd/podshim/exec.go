@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -13,7 +14,7 @@ import (
 // exec runs another program in a container and connects its streams to the connection. If the
 // connection is closed first, the program is killed.
 func (s *server) exec(f *os.File, conn *shim.Conn, req *shim.Request) {
-	run, err := s.startExec(req)
+	run, err := s.startExec(req, func() bool { return hungUp(f) })
 	if answer(conn, shim.Response{}, err) != nil && err == nil {
 		s.reaper.killGroup(run.launched.PID, syscall.SIGKILL)
 	}
@@ -46,7 +47,7 @@ func (s *server) exec(f *os.File, conn *shim.Conn, req *shim.Request) {
 
 // spawn starts a program in a container, and leaves it running.
 func (s *server) spawn(req *shim.Request) error {
-	run, err := s.startExec(req)
+	run, err := s.startExec(req, func() bool { return false })
 	if err != nil {
 		return err
 	}
@@ -59,10 +60,33 @@ func (s *server) spawn(req *shim.Request) error {
 	return nil
 }
 
-func (s *server) startExec(req *shim.Request) (*program, error) {
+// maxStartingExecs limits the execs of a pod that are being started. Each has a podrun outside the pod's limits, and a container can
+// make the start hang.
+const maxStartingExecs = 2
+
+// awaitExecSlot waits until another exec may start. The caller must receive from startingExecs afterwards.
+func (s *server) awaitExecSlot(callerHasGone func() bool) error {
+	for end := time.Now().Add(launchTimeout); time.Now().Before(end); {
+		select {
+		case s.startingExecs <- struct{}{}:
+			return nil
+		case <-time.After(100 * time.Millisecond):
+		}
+		if callerHasGone() {
+			break
+		}
+	}
+	return shim.Errorf(shim.KindInternal, "the pod's earlier execs have not started yet")
+}
+
+func (s *server) startExec(req *shim.Request, callerHasGone func() bool) (*program, error) {
 	if req.Exec == nil {
 		return nil, shim.Errorf(shim.KindInvalid, "the exec request names no program")
 	}
+	if err := s.awaitExecSlot(callerHasGone); err != nil {
+		return nil, err
+	}
+	defer func() { <-s.startingExecs }()
 	c, err := s.container(req.Container)
 	if err != nil {
 		return nil, err

@@ -23,6 +23,8 @@ type server struct {
 
 	early atomic.Pointer[podrun] // the podrun of a spare shim, for the first container
 
+	startingExecs chan struct{} // has an element for each exec that is being started
+
 	entering sync.RWMutex // held while a podrun is running; see enter
 	holding  bool         // whether containers are frozen meanwhile; guarded by entering
 
@@ -35,10 +37,11 @@ type server struct {
 
 func newServer() *server {
 	return &server{
-		reaper:     newReaper(),
-		containers: map[string]*container{},
-		changed:    make(chan struct{}),
-		stopped:    make(chan struct{}),
+		reaper:        newReaper(),
+		startingExecs: make(chan struct{}, maxStartingExecs),
+		containers:    map[string]*container{},
+		changed:       make(chan struct{}),
+		stopped:       make(chan struct{}),
 	}
 }
 
