@@ -25,10 +25,15 @@ func (c *collector) collect(ctx context.Context, round Collection) (done Collect
 	if err != nil {
 		return done, err
 	}
+	images := c.catalog.snapshot()
+	excess := images.size() - c.catalog.cfg.MaxIndex/2
 	for _, u := range unused {
-		if !round.removes(time.Since(u.at)) {
+		unusedFor := time.Since(u.at)
+		fillsIndex := excess > 0 && unusedFor >= round.MinAge
+		if !fillsIndex && !round.removes(unusedFor) {
 			break
 		}
+		excess -= records{u.id: images[u.id]}.size()
 		if err := c.drop(ctx, u, round.MinAge, &done); err != nil {
 			return done, err
 		}

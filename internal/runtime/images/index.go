@@ -21,6 +21,12 @@ type index struct {
 	Images records `json:"images"`
 }
 
+// size returns the bytes that the records take in the index.
+func (all records) size() int {
+	data, _ := json.Marshal(all) // catalog.write reports the error
+	return len(data)
+}
+
 // record is one image in the index.
 type record struct {
 	ID        string          `json:"id"`

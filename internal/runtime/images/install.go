@@ -61,6 +61,9 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 			return Image{}, errReserved(tag)
 		}
 	}
+	if err := in.checkRoom(b, n); err != nil {
+		return Image{}, err
+	}
 	release := in.hold(ctx, b)
 	defer release()
 	layers, err := in.storeParts(ctx, src, b, n)
@@ -81,6 +84,16 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 	in.added.Send() // a pending signal covers any number of images
 	in.catalog.touch(r.ID)
 	return in.disk.image(r), nil
+}
+
+// checkRoom refuses to pull a new image while the index is full. Imports and built-in images always have room.
+func (in *installer) checkRoom(b *bundle, n naming) error {
+	images := in.catalog.snapshot()
+	isPull := !n.importing && len(n.imported) == 0 && n.stamp == ""
+	if isPull && images[b.manifest.Config.Digest] == nil && images.size() >= in.cfg.MaxIndex {
+		return fmt.Errorf("the node has %d images, and its index is full: remove unused images with `wherry image prune`", len(images))
+	}
+	return nil
 }
 
 // hold protects the blobs and layers of b. release also deletes the blobs of the layers that are unpacked
