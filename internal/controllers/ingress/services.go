@@ -123,6 +123,20 @@ func (c *controller) put(ctx context.Context, have, want *corev1.Service) (err e
 	case have.DeletionTimestamp == nil && !equality.Semantic.DeepEqual(have, want):
 		_, err = c.write.Update(ctx, want)
 	}
+	if have != nil && err != nil {
+		return errors.Join(err, c.putSourceRanges(ctx, have, want.Spec.LoadBalancerSourceRanges))
+	}
+	return err
+}
+
+// putSourceRanges writes only the source ranges of a Service. Another field that the API refuses must not leave a Gateway open.
+func (c *controller) putSourceRanges(ctx context.Context, have *corev1.Service, ranges []string) error {
+	if len(ranges) == 0 || slices.Equal(have.Spec.LoadBalancerSourceRanges, ranges) {
+		return nil
+	}
+	next := have.DeepCopy()
+	next.Spec.LoadBalancerSourceRanges = ranges
+	_, err := c.write.Update(ctx, next)
 	return err
 }
 

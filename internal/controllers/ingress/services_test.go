@@ -114,6 +114,32 @@ func TestPodPortsAreNotReused(t *testing.T) {
 	}
 }
 
+// withoutAddresses refuses every Service that asks for an address.
+type withoutAddresses struct{ *state }
+
+func (s withoutAddresses) Update(ctx context.Context, obj api.Object) (api.Object, error) {
+	if svc, ok := obj.(*corev1.Service); ok && svc.Spec.LoadBalancerIP != "" {
+		return nil, errors.New("refused")
+	}
+	return s.state.Update(ctx, obj)
+}
+
+func TestRefusedFieldDelaysNoSourceRanges(t *testing.T) {
+	st := newState()
+	c := &controller{write: withoutAddresses{st}}
+	g := gateway("a", 80)
+	if _, err := c.gatewayServices(t.Context(), st.snapshot(), []gateways.Gateway{g}); err != nil {
+		t.Fatal(err)
+	}
+	g.Addresses = []netip.Addr{netip.MustParseAddr("10.0.0.1")}
+	g.SourceRanges = []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")}
+	_, err := c.gatewayServices(t.Context(), st.snapshot(), []gateways.Gateway{g})
+	got := st.snapshot().Lookup(gatewayServiceKey(g)).(*corev1.Service).Spec.LoadBalancerSourceRanges
+	if err == nil || !slices.Equal(got, []string{"10.1.0.0/16"}) {
+		t.Errorf("source ranges %v, error %v; want the ranges and an error", got, err)
+	}
+}
+
 func TestCounter(t *testing.T) {
 	counter := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{ResourceVersion: "7"}, Data: map[string]string{counterField: "11000"}}
 	if got := lastPodPort(counter, 1e6); got != 11000 {

@@ -182,7 +182,7 @@ func (g *Resolved) readSourceRanges() routes.Fault {
 	for text := range strings.SplitSeq(value, ",") {
 		text = strings.TrimSpace(text)
 		p, err := netip.ParsePrefix(text)
-		if err != nil {
+		if err != nil || p.Addr().Is4In6() { // a Service refuses an IPv4-mapped range
 			return routes.Faultf(gatewayv1.GatewayReasonInvalid, "annotation %s: %.80q is not a network, so nothing is served; "+
 				"list networks such as 192.168.1.0/24, separated by commas", key, text)
 		}

@@ -27,6 +27,7 @@ func TestGatewayAddresses(t *testing.T) {
 			"[10.0.0.3] []", ""},
 		{ranges + "'10.1.1.1/8, fd00::/8'}}", "[] [10.0.0.0/8 fd00::/8]", ""},
 		{ranges + "lan}}", "", "!Accepted=Invalid !Programmed=Invalid"},
+		{ranges + "'::ffff:10.1.0.0/112'}}", "", "!Accepted=Invalid !Programmed=Invalid"},
 		{ranges + "''}}", "", "!Accepted=Invalid !Programmed=Invalid"},
 		{"addresses: [{type: Hostname, value: x}]", "", "!Accepted=UnsupportedAddress !Programmed=Invalid"},
 		{"annotations: {lbipam.cilium.io/ips: '${IP}'}", "", "!Accepted=UnsupportedAddress !Programmed=Invalid"},
