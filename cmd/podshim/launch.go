@@ -94,7 +94,7 @@ func (s *server) startPodrun(path string, tty, stdin bool) (_ *podrun, err error
 	}
 	// An ordinary start needs no garbage collection. But the links of an image can cause any amount of garbage, and podrun is
 	// outside the pod's limits.
-	env := []string{"GOGC=off", "GOMEMLIMIT=64MiB", "GOMAXPROCS=2"}
+	env := []string{"GOGC=off", "GOMEMLIMIT=24MiB", "GOMAXPROCS=2"}
 	pid, exited, err := s.reaper.start(path, []string{"podrun"}, &syscall.ProcAttr{
 		Dir:   "/",
 		Env:   env,

@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -30,9 +31,12 @@ func newEnvironment() *environment {
 	return &environment{values: map[string]string{}, named: map[string]string{}}
 }
 
-// grow adds n bytes to the total size. what names the variable or argument in the error.
-func (e *environment) grow(what string, n int) error {
-	e.size += n
+// grow adds a variable or an argument to the total size. what names it in the error. The text counts as JSON, in which podshim and
+// podrun read it for every exec: a control character takes six bytes there.
+func (e *environment) grow(what, text string) error {
+	const pointer = 8
+	encoded, _ := json.Marshal(text) // a string has no errors
+	e.size += len(encoded) + pointer
 	if e.size > maxArguments {
 		return tooLong(what)
 	}
@@ -50,7 +54,7 @@ func (e *environment) base(name, value string) error {
 		e.names = append(e.names, name)
 	}
 	e.values[name] = value
-	return e.grow(fmt.Sprintf("env %q", name), len(name)+len(value))
+	return e.grow(fmt.Sprintf("env %q", name), name+value)
 }
 
 // set sets a variable that $(NAME) can refer to.
@@ -111,7 +115,7 @@ func (e *environment) expandAll(field string, texts []string) ([]string, error) 
 		what := fmt.Sprintf("%s[%d]", field, i)
 		arg, err := e.expand(what, text)
 		if err == nil {
-			err = e.grow(what, len(arg))
+			err = e.grow(what, arg)
 		}
 		if err != nil {
 			return nil, err

@@ -276,6 +276,14 @@ func TestEnvironment(t *testing.T) {
 	}
 }
 
+func TestVariablesCountAsEncoded(t *testing.T) {
+	for text, fits := range map[string]bool{"x": true, "\x01": false} {
+		if err := newEnvironment().base("A", strings.Repeat(text, maxArguments/2)); (err == nil) != fits {
+			t.Errorf("a variable of %q: %v", text, err)
+		}
+	}
+}
+
 func TestPairs(t *testing.T) {
 	if got, want := pairs(map[string]string{"b": "2\n\"x\"", "a": "1"}), "a=\"1\"\nb=\"2\\n\\\"x\\\"\""; got != want {
 		t.Errorf("%q, want %q", got, want)
