@@ -1,6 +1,7 @@
 package ingresses
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/routing"
@@ -8,9 +9,22 @@ import (
 
 // servedPaths is what the Ingresses of a namespace serve on a host.
 type servedPaths struct {
-	paths         map[string]bool // without a final slash; a default backend counts as the root
+	// paths and prefixes have no final slash. A default backend counts as the prefix of the root.
+	paths         map[string]bool
+	prefixes      map[string]*routing.Route
 	widest        *routing.Route
 	hasExpression bool
+}
+
+// widerRule returns the rule with the longest prefix of a path, or nil. It tries only the first few elements, since a path may have
+// a thousand.
+func (s *servedPaths) widerRule(path string) (found *routing.Route) {
+	const maxElements = 16
+	elements := strings.SplitN(path, "/", maxElements)
+	for n := 1; n < len(elements); n++ {
+		found = cmp.Or(s.prefixes[strings.Join(elements[:n], "/")], found)
+	}
+	return found
 }
 
 // warnOfHiddenPaths gives a route a problem if its host still goes to its namespace's Ingresses, and one of its paths fails there:
@@ -29,8 +43,9 @@ func (b *gatewayBuilder) warnOfHiddenPaths(r *route, p place, placed []candidate
 		return
 	}
 	for _, c := range placed {
-		widestServes := served.paths[""] && served.widest.HasProtectionsOf(c.Route)
-		if !served.paths[strings.TrimSuffix(c.Path, "/")] && !widestServes {
+		wider := served.widerRule(c.Path)
+		widerServes := wider != nil && wider.HasProtectionsOf(c.Route)
+		if !served.paths[strings.TrimSuffix(c.Path, "/")] && !widerServes {
 			b.problems.add(r.ingress, reasonConflict, "%q is not served while the Ingress %s has the host; move all Ingresses of the "+
 				"host to routes, and delete them", location(p.host, c.Path), served.widest.Source.Name)
 			return
@@ -44,13 +59,17 @@ func pathsOf(h *routing.Host) map[string]*servedPaths {
 	add := func(r *routing.Route) {
 		served := all[r.Source.Namespace]
 		if served == nil {
-			served = &servedPaths{paths: map[string]bool{}}
+			served = &servedPaths{paths: map[string]bool{}, prefixes: map[string]*routing.Route{}}
 			all[r.Source.Namespace] = served
 		}
-		if !served.paths[""] { // the routes are sorted, the widest last
+		if served.prefixes[""] == nil { // the routes are sorted, the widest last
 			served.widest = r
 		}
-		served.paths[strings.TrimSuffix(r.Path, "/")] = true
+		path := strings.TrimSuffix(r.Path, "/")
+		served.paths[path] = true
+		if r.Match != routing.Exact && served.prefixes[path] == nil {
+			served.prefixes[path] = r
+		}
 		served.hasExpression = served.hasExpression || r.Match == routing.Regexp
 	}
 	for _, r := range h.Routes {

@@ -1,6 +1,11 @@
 package ingresses
 
-import "testing"
+import (
+	"cmp"
+	"testing"
+
+	"github.com/wherry-project/wherry/internal/routing"
+)
 
 func TestProtectedRouteBehindAnIngressHasAProblem(t *testing.T) {
 	c := newGatewayCluster(t)
@@ -21,4 +26,15 @@ func TestProtectedRouteBehindAnIngressHasAProblem(t *testing.T) {
 	c.expectProblems(c.settle())
 	c.remove("a/www")
 	c.expectProblems(c.settle())
+}
+
+func TestWiderPrefixOfAnIngressServesARoutesPath(t *testing.T) {
+	served := pathsOf(&routing.Host{Routes: []*routing.Route{
+		{Path: "/", Match: routing.Exact}, {Path: "/shop/cart/", Match: routing.Prefix}, {Path: "/shop", Match: routing.Prefix},
+	}})[""]
+	for path, want := range map[string]string{"/shop/a": "/shop", "/shop/cart/a/b": "/shop/cart/", "/shopping": "", "/admin": ""} {
+		if got := cmp.Or(served.widerRule(path), &routing.Route{}).Path; got != want {
+			t.Errorf("%s is served by %q, want %q", path, got, want)
+		}
+	}
 }
