@@ -33,9 +33,11 @@ func (c *collector) collect(ctx context.Context, round Collection) (done Collect
 		if !fillsIndex && !round.removes(unusedFor) {
 			break
 		}
-		excess -= records{u.id: images[u.id]}.size()
 		if err := c.drop(ctx, u, round.MinAge, &done); err != nil {
 			return done, err
+		}
+		if c.catalog.snapshot()[u.id] == nil {
+			excess -= records{u.id: images[u.id]}.size()
 		}
 	}
 	return done, nil

@@ -66,22 +66,26 @@ func TestCollect(t *testing.T) {
 
 func TestIndexIsLimited(t *testing.T) {
 	b := newBench(t)
-	ids := b.pullSome(t, "a:1", "b:1", "c:1", "d:1", "e:1")
+	importImage := func(name string) {
+		spec := two()
+		spec.Cmd = []string{name}
+		var file bytes.Buffer
+		must(0, testimage.WriteDocker(&file, map[string]*testimage.Image{name: must(testimage.Build(spec))(t)}))(t)
+		must(b.Import(t.Context(), &file))(t)
+	}
+	importImage("oldest:1")
+	ids := b.pullSome(t, "a:1", "b:1", "c:1", "d:1", "e:1", "f:1")
 	b.catalog.cfg.MaxIndex = b.catalog.snapshot().size()
-	b.pullSome(t, "e:1")
-	b.push(t, "f:1", two())
-	if _, err := b.Pull(t.Context(), b.host+"/f:1"); err == nil || !strings.Contains(err.Error(), "index is full") {
+	b.pullSome(t, "f:1")
+	b.push(t, "new:1", two())
+	if _, err := b.Pull(t.Context(), b.host+"/new:1"); err == nil || !strings.Contains(err.Error(), "index is full") {
 		t.Errorf("a pull into a full index: %v", err)
 	}
 	b.collect(t, Collection{MinAge: time.Hour})
-	b.collect(t, Collection{InUse: is(ids[0])}, ids[1:4]...)
-	must(b.Pull(t.Context(), b.host+"/f:1"))(t)
+	b.collect(t, Collection{InUse: is(ids[0])}, ids[1:5]...)
+	must(b.Pull(t.Context(), b.host+"/new:1"))(t)
 	b.catalog.cfg.MaxIndex = 1
-	var file bytes.Buffer
-	spec := two()
-	spec.Cmd = []string{"imported"}
-	must(0, testimage.WriteDocker(&file, map[string]*testimage.Image{"kept:1": must(testimage.Build(spec))(t)}))(t)
-	must(b.Import(t.Context(), &file))(t)
+	importImage("newest:1")
 }
 
 // changeTimes lists the files of the store with the times of their last changes.

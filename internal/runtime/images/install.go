@@ -86,14 +86,17 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 	return in.disk.image(r), nil
 }
 
-// checkRoom refuses to pull a new image while the index is full. Imports and built-in images always have room.
+// checkRoom refuses a new image whose record is too large, and the pull of a new image while the index is full.
 func (in *installer) checkRoom(b *bundle, n naming) error {
 	images := in.catalog.snapshot()
+	if images[b.manifest.Config.Digest] != nil {
+		return nil
+	}
 	isPull := !n.importing && len(n.imported) == 0 && n.stamp == ""
-	if isPull && images[b.manifest.Config.Digest] == nil && images.size() >= in.cfg.MaxIndex {
+	if isPull && images.size() >= in.cfg.MaxIndex {
 		return fmt.Errorf("the node has %d images, and its index is full: remove unused images with `wherry image prune`", len(images))
 	}
-	return nil
+	return b.checkRecordSize()
 }
 
 // hold protects the blobs and layers of b. release also deletes the blobs of the layers that are unpacked

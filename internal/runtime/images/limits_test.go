@@ -18,13 +18,23 @@ func TestDocumentsAreLimited(t *testing.T) {
 	for _, tt := range []struct{ name, config, layers, want string }{
 		{"many layers", "", strings.Repeat(",{}", 70_000), "list elements"},
 		{"many variables", `"Env":[""` + strings.Repeat(`,""`, 70_000) + "]", "", "list elements"},
-		{"a variable that grows in the index", `"Env":["` + strings.Repeat("<", 20_000) + `"]`, "", "variables"},
-		{"short variables", `"Env":[""` + strings.Repeat(`,""`, 5000) + "]", "", "variables"},
 	} {
 		config := fmt.Appendf(nil, `{"os":"linux","config":{%s},"rootfs":{"diff_ids":[%q]}}`, tt.config, digest)
 		raw := fmt.Appendf(nil, `{"config":{"digest":%q},"layers":[{"digest":%q}%s]}`, digestOf(config), digest, tt.layers)
 		if _, err := newBundle(raw, config, "linux", ""); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: got %v, want an error about %s", tt.name, err, tt.want)
+		}
+	}
+}
+
+func TestRecordIsLimited(t *testing.T) {
+	b := newBench(t)
+	for name, env := range map[string][]string{"escaped:1": {strings.Repeat("<", 20_000)}, "short:1": make([]string, 5000)} {
+		spec := two()
+		spec.Env = env
+		b.push(t, name, spec)
+		if _, err := b.Pull(t.Context(), b.host+"/"+name); err == nil || !strings.Contains(err.Error(), "variables") {
+			t.Errorf("%s: got %v, want an error about the variables", name, err)
 		}
 	}
 }

@@ -226,7 +226,7 @@ func (b *bundle) check(wantOS, wantArch string) error {
 			return fmt.Errorf("layer %d: size %d", i, l.Size)
 		}
 	}
-	return b.checkRecordSize()
+	return nil
 }
 
 // checkRecordSize limits the parts of the documents that go into the index, which is always in memory.
