@@ -122,7 +122,7 @@ func (s *server) start(c *container, cr *shim.Create) (*shim.Record, <-chan sysc
 		c.journal = journal
 	}
 	cr.Launch.Op = shim.OpCreate
-	run, err := s.launch(&cr.Launch, cr.TTY, cr.Stdin)
+	run, err := s.launch(&cr.Launch, cr.TTY, cr.Stdin, nil)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -14,7 +14,9 @@ import (
 // exec runs another program in a container and connects its streams to the connection. If the
 // connection is closed first, the program is killed.
 func (s *server) exec(f *os.File, conn *shim.Conn, req *shim.Request) {
-	run, err := s.startExec(req, func() bool { return hungUp(f) })
+	gone, stop := watchCaller(f)
+	run, err := s.startExec(req, gone)
+	stop()
 	if answer(conn, shim.Response{}, err) != nil && err == nil {
 		s.reaper.killGroup(run.launched.PID, syscall.SIGKILL)
 	}
@@ -47,7 +49,7 @@ func (s *server) exec(f *os.File, conn *shim.Conn, req *shim.Request) {
 
 // spawn starts a program in a container, and leaves it running.
 func (s *server) spawn(req *shim.Request) error {
-	run, err := s.startExec(req, func() bool { return false })
+	run, err := s.startExec(req, nil)
 	if err != nil {
 		return err
 	}
@@ -64,26 +66,40 @@ func (s *server) spawn(req *shim.Request) error {
 // make the start hang.
 const maxStartingExecs = 2
 
+// watchCaller returns a channel that is closed if the caller hangs up before stop is called.
+func watchCaller(conn *os.File) (gone <-chan struct{}, stop func()) {
+	hasGone := make(chan struct{})
+	stopped := make(chan struct{})
+	go func() {
+		for tick := time.Tick(100 * time.Millisecond); !hungUp(conn); {
+			select {
+			case <-tick:
+			case <-stopped:
+				return
+			}
+		}
+		close(hasGone)
+	}()
+	return hasGone, func() { close(stopped) }
+}
+
 // awaitExecSlot waits until another exec may start. The caller must receive from startingExecs afterwards.
-func (s *server) awaitExecSlot(callerHasGone func() bool) error {
-	for end := time.Now().Add(launchTimeout); time.Now().Before(end); {
-		select {
-		case s.startingExecs <- struct{}{}:
-			return nil
-		case <-time.After(100 * time.Millisecond):
-		}
-		if callerHasGone() {
-			break
-		}
+func (s *server) awaitExecSlot(abandoned <-chan struct{}) error {
+	select {
+	case s.startingExecs <- struct{}{}:
+		return nil
+	case <-abandoned:
+	case <-time.After(launchTimeout):
 	}
 	return shim.Errorf(shim.KindInternal, "the pod's earlier execs have not started yet")
 }
 
-func (s *server) startExec(req *shim.Request, callerHasGone func() bool) (*program, error) {
+// startExec gives up when abandoned is closed, so that a probe that has timed out holds no slot. abandoned may be nil.
+func (s *server) startExec(req *shim.Request, abandoned <-chan struct{}) (*program, error) {
 	if req.Exec == nil {
 		return nil, shim.Errorf(shim.KindInvalid, "the exec request names no program")
 	}
-	if err := s.awaitExecSlot(callerHasGone); err != nil {
+	if err := s.awaitExecSlot(abandoned); err != nil {
 		return nil, err
 	}
 	defer func() { <-s.startingExecs }()
@@ -110,7 +126,7 @@ func (s *server) startExec(req *shim.Request, callerHasGone func() bool) (*progr
 		return nil, err
 	}
 	defer leave()
-	return s.launch(&l, req.Exec.TTY, req.Exec.Stdin)
+	return s.launch(&l, req.Exec.TTY, req.Exec.Stdin, abandoned)
 }
 
 // execution is a program that exec runs, with its connection.

@@ -9,16 +9,20 @@ import (
 
 func TestStartingExecsAreLimited(t *testing.T) {
 	s := &server{startingExecs: make(chan struct{}, maxStartingExecs)}
-	expect := func(want string) {
+	expect := func(abandoned chan struct{}, want string) {
 		t.Helper()
-		_, err := s.startExec(&shim.Request{Container: "missing", Exec: &shim.Exec{}}, func() bool { return true })
+		_, err := s.startExec(&shim.Request{Container: "missing", Exec: &shim.Exec{}}, abandoned)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error about %q", err, want)
 		}
 	}
 	for range maxStartingExecs {
-		expect("missing")
+		expect(nil, "missing")
 		s.startingExecs <- struct{}{} // a start that hangs
 	}
-	expect("earlier execs")
+	abandoned := make(chan struct{})
+	close(abandoned)
+	expect(abandoned, "earlier execs")
+	go func() { <-s.startingExecs }()
+	expect(nil, "missing")
 }

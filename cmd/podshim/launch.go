@@ -125,8 +125,8 @@ func (s *server) takePodrun(tty, stdin bool) (*podrun, error) {
 const launchTimeout = 55 * time.Second
 
 // launch makes a podrun start a program in a container and exit. Errors of podrun and of the
-// program's start are of type *shim.Error.
-func (s *server) launch(l *shim.Launch, tty, stdin bool) (_ *program, err error) {
+// program's start are of type *shim.Error. If abandoned is closed, the start ends as after launchTimeout.
+func (s *server) launch(l *shim.Launch, tty, stdin bool, abandoned <-chan struct{}) (_ *program, err error) {
 	l.Format = shim.Format
 	run, err := s.takePodrun(tty, stdin)
 	if err != nil {
@@ -153,6 +153,15 @@ func (s *server) launch(l *shim.Launch, tty, stdin bool) (_ *program, err error)
 	if err := errors.Join(run.request.SetDeadline(deadline), run.result.SetDeadline(deadline)); err != nil {
 		return nil, err
 	}
+	returned := make(chan struct{})
+	defer close(returned)
+	go func() {
+		select {
+		case <-abandoned:
+			_ = run.result.SetDeadline(time.Now()) // fails if the result has been read
+		case <-returned:
+		}
+	}()
 	_, werr := run.request.Write(b)
 	run.request.Close()
 	// Do not wait for podrun's exit, which takes a while. The program becomes a child of the shim even if it has ended by then.

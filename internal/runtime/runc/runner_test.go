@@ -226,6 +226,11 @@ func TestRunnerKeepsNoZombie(t *testing.T) {
 
 // TestStoppedStartIsKilled: a process that is being started has all capabilities, and must not be left to a later tracer.
 func TestStoppedStartIsKilled(t *testing.T) {
+	t.Run("runner", func(t *testing.T) { testStoppedStart(t, false) })
+	t.Run("shim", func(t *testing.T) { testStoppedStart(t, true) })
+}
+
+func testStoppedStart(t *testing.T, tty bool) {
 	p := newPod(t, runtime.SandboxConfig{})
 	c := p.start(nil, "ambush")
 	awaitLog := func(text string) {
@@ -241,7 +246,8 @@ func TestStoppedStartIsKilled(t *testing.T) {
 	defer cancel()
 	result := make(chan error, 1)
 	go func() {
-		_, err := p.r.Exec(ctx, "p", c.ID, runtime.ExecConfig{Args: []string{runtimetest.Path, "stubborn"}}, runtime.Streams{})
+		cfg := runtime.ExecConfig{Args: []string{runtimetest.Path, "stubborn"}, TTY: tty}
+		_, err := p.r.Exec(ctx, "p", c.ID, cfg, runtime.Streams{})
 		result <- err
 	}()
 	awaitLog("stopped")
