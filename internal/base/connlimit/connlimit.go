@@ -9,7 +9,7 @@ import (
 )
 
 // MaxResponseHeader limits the header of a response that a daemon reads, in bytes. Short fields take twenty times their size in
-// memory, and net/http's own limit is 10 MiB.
+// memory, and net/http's own limit is 10 MiB. Only ingressd's proxy allows more, for the cookies of applications.
 const MaxResponseHeader = 64 << 10
 
 // Listener returns a listener with at most limit open connections. It never stops accepting, because idle connections
@@ -52,6 +52,7 @@ type conn struct {
 }
 
 // AfterClose arranges for f to be called when c, which must come from a listener of this package, is closed later.
+// f replaces the function of an earlier call.
 func AfterClose(c net.Conn, f func()) { c.(*conn).closed.Store(&f) }
 
 // Accept implements net.Listener.
@@ -95,7 +96,7 @@ func (l *listener) add(c *conn) (excess *conn) {
 	}
 	fullest := l
 	for other := range p.busy {
-		// A tie goes against another listener, or one connection at each of many listeners would lock out the rest.
+		// A tie goes against another listener. Otherwise one connection at each of many listeners would lock out the rest.
 		if l.open <= l.limit && other != l && other.open >= fullest.open {
 			fullest = other
 		}

@@ -146,7 +146,7 @@ func (u Updater) prepare(ctx context.Context, w *workload, p plan) (map[string]s
 
 // confirm lets two nodes look a target up in the registry, if the workload can run on two. Nodes fetch an image with a
 // digest from each other, so the word of one node could put that node's own image on the others. Either of the two nodes
-// may be the node that has reported the target. The witness of first is the oldest other node, since a join token can add nodes.
+// may be the node that has reported the target. The oldest node other than first confirms, since a join token can add nodes.
 func (u Updater) confirm(ctx context.Context, w *workload, t target, pin bool, first string) error {
 	isFirst := func(name string) bool { return name == first }
 	others, absent := u.possibleNodes(w)

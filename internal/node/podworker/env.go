@@ -44,7 +44,7 @@ func (e *environment) grow(what, text string) error {
 }
 
 func tooLong(what string) error {
-	return fmt.Errorf("%s makes the container's environment and arguments longer than %d bytes",
+	return fmt.Errorf("%s makes the container's environment and arguments longer than %d bytes as JSON",
 		what, maxArguments)
 }
 

@@ -52,8 +52,8 @@ func (s *Server) checkHeap() (full bool) {
 	return heap > floor+s.MaxHeap
 }
 
-// isCheckDue reports true at most once in heapCheckEvery.
-func (g *heapGuard) isCheckDue() bool {
+// claimCheck reports whether the caller is to check the heap. One caller in heapCheckEvery is.
+func (g *heapGuard) claimCheck() bool {
 	now := time.Now().UnixNano()
 	last := g.checked.Load()
 	isDue := now-last > int64(heapCheckEvery) || now < last
@@ -77,7 +77,7 @@ func (s *Server) awaitMemory(closed <-chan struct{}) {
 	if s.MaxHeap == 0 {
 		return
 	}
-	if s.guard.isCheckDue() {
+	if s.guard.claimCheck() {
 		s.startReclaim()
 	}
 	if done := s.guard.reclaimed.Load(); done != nil {
@@ -167,8 +167,8 @@ func (s *Server) reclaim(done chan struct{}) {
 }
 
 // heaviestConns returns the connections to close next. Each connection and each HTTP/2 request has the weight 1. The heaviest clients
-// come first, each with its heaviest connections. The result has up to a third of all weight from the first client, and is then
-// filled up to an eighth.
+// come first, each with its heaviest connections. The first client loses at most a third of all weight. Further clients lose
+// connections only until an eighth of all weight is reached.
 func (s *Server) heaviestConns() []*conn {
 	type weighted struct {
 		*conn
