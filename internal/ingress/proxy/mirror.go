@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"maps"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -49,6 +50,29 @@ func (m *mirrors) start(namespace string, r *http.Request, send func(*http.Reque
 		defer m.mu.Unlock()
 		delete(m.cancels, r)
 	})
+}
+
+// cancelAll cancels the copies that are under way, and waits a moment for them to end. They outlive their clients, so closing
+// connections would not free their memory.
+func (m *mirrors) cancelAll() {
+	m.mu.Lock()
+	canceled := maps.Clone(m.cancels)
+	m.mu.Unlock()
+	for _, cancel := range canceled {
+		cancel()
+	}
+	deadline := time.Now().Add(time.Second)
+	for r := range canceled {
+		for m.isRunning(r) && time.Now().Before(deadline) {
+			time.Sleep(time.Millisecond)
+		}
+	}
+}
+
+func (m *mirrors) isRunning(r *http.Request) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.cancels[r] != nil
 }
 
 // stop cancels the copies that are under way, and waits for them.

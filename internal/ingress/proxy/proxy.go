@@ -89,6 +89,7 @@ func New(cfg Config) *Proxy {
 		wait:    waits{connect: connectTimeout, handshake: handshakeTimeout, auth: authTimeout},
 	}
 	p.server.MaxHeap = cfg.MaxHeap
+	p.server.FreeMemory = p.mirrors.cancelAll
 	p.sockets = sockets{proxy: p, listen: cfg.Listen, byPort: map[portID]*server.Socket{}}
 	p.table.Store(&table{})
 	if cfg.Registry != nil {

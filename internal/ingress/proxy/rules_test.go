@@ -420,6 +420,18 @@ func TestRetriesOfRules(t *testing.T) {
 	}
 }
 
+func TestShortMemoryEndsMirrors(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		b.backend("mirror", b.endpoint(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
+		f := routing.Filters{Mirrors: []routing.Mirror{{Backend: "mirror", Numerator: 1, Denominator: 1}}}
+		b.serveRules(filtered(rule("/", b.echo("web")), f))
+		b.get("http://a.test")
+		time.Sleep(time.Second)
+		b.server.FreeMemory()
+		equal(t, "ended copies", b.mirrors.dropped.Load(), 1)
+	})
+}
+
 func TestMirrors(t *testing.T) {
 	withFakeClock(t, func(t *testing.T, b *bed) {
 		copies := make(chan string, 2*maxMirrored)

@@ -144,6 +144,9 @@ func (s *Server) reclaim(done chan struct{}) {
 	g := &s.guard
 	closed := 0
 	for {
+		if s.FreeMemory != nil {
+			s.FreeMemory()
+		}
 		liveheap.Collect()
 		if !s.checkHeap() {
 			break

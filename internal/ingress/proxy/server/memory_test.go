@@ -119,6 +119,22 @@ func TestLargeHeapWithoutConnectionsStopsNoService(t *testing.T) {
 	}
 }
 
+func TestOtherMemoryIsFreedBeforeConnectionsClose(t *testing.T) {
+	b := &memoryBed{T: t, server: &Server{MaxHeap: 100}}
+	b.server.guard.size = b.further.Load
+	b.server.FreeMemory = func() { b.further.Store(0) }
+	b.serve(http.NotFoundHandler())
+	ask := b.connect("127.0.0.2")
+	if err := ask(); err != nil {
+		t.Fatal(err)
+	}
+	b.further.Store(1000)
+	b.server.startReclaim()
+	if err := ask(); err != nil {
+		t.Error("the client has lost its connection:", err)
+	}
+}
+
 func TestRealHeapIsLimited(t *testing.T) {
 	const requests, each = 16, 4 << 20
 	liveheap.Collect()

@@ -45,6 +45,8 @@ type Port struct {
 type Server struct {
 	// MaxHeap is the size of the process's heap, in bytes, above which the server closes connections. 0 means no limit.
 	MaxHeap int64
+	// FreeMemory ends the work that belongs to no connection. The server calls it before it closes connections. It may be nil.
+	FreeMemory func()
 
 	guard              heapGuard
 	draining           atomic.Bool
