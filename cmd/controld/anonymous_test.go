@@ -29,6 +29,7 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/cluster/memberconfig"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -345,6 +346,20 @@ func TestLargeObjectsNeedARole(t *testing.T) {
 	if got := send(post, []byte(large)); got != "status 413" {
 		t.Errorf("a large review over HTTPS: got %s, want status 413", got)
 	}
+	aliased, err := http.NewRequestWithContext(t.Context(), http.MethodPost, client.url+strings.TrimPrefix(post, "POST "),
+		strings.NewReader("{a: &a 1, b: *a}"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	aliased.Header = http.Header{"Authorization": {"Bearer " + pod}, "Content-Type": {"application/yaml"}}
+	response, err := client.https.Do(aliased)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusBadRequest {
+		t.Errorf("a review with an alias: got %s, want status 400", response.Status)
+	}
 	if err := client.send(t.Context(), "GET /version?"+strings.Repeat("a", 32<<10), "x", "", nil); fmt.Sprint(err) != "status 403" {
 		t.Errorf("a long URL without credentials: got %v, want status 403", err)
 	}
@@ -352,17 +367,18 @@ func TestLargeObjectsNeedARole(t *testing.T) {
 	longName := &wherryv1.Target{Version: "v1", Resource: "pods", Name: strings.Repeat("a", 1<<20)}
 	create := &wherryv1.CreateRequest{
 		Target: &wherryv1.Target{Group: "authentication.k8s.io", Version: "v1", Resource: "selfsubjectreviews"},
-		Object: &wherryv1.Object{Content: &wherryv1.Object_Json{Json: large[:12<<10]}},
+		Object: &wherryv1.Object{Content: &wherryv1.Object_Json{Json: large[:authz.MaxWithoutRole]}},
 	}
 	for _, tt := range []struct {
 		call, want string
 		request    proto.Message
 	}{
-		{wherryv1.Resources_Create_FullMethodName, "limit is", create},
+		{wherryv1.Resources_Create_FullMethodName, "without a role", create},
 		{wherryv1.Resources_Get_FullMethodName, "without a role", &wherryv1.GetRequest{Target: longName}},
 		{wherryv1.Resources_Watch_FullMethodName, "without a role", &wherryv1.WatchRequest{Target: longName}},
 		{wherryv1.Resources_List_FullMethodName, "without a role", list},
 		{wherryv1.Resources_Apply_FullMethodName, "without a role", &wherryv1.ApplyRequest{Manifest: large}},
+		{wherryv1.Resources_Apply_FullMethodName, "without a role", &wherryv1.ApplyRequest{Manifest: "a: ["}},
 	} {
 		body, err := proto.Marshal(tt.request)
 		if err != nil {

@@ -36,6 +36,11 @@ func (h *objectHandler) decode(c *call, k *api.Kind, validation string) (runtime
 	if err := authz.CheckSize(c.path.Target, len(c.sent)); err != nil {
 		return nil, err
 	}
+	if media == api.MediaYAML {
+		if err := authz.CheckYAML(c.path.Target, c.sent); err != nil {
+			return nil, err
+		}
+	}
 	warnings, err := api.Decode(media, c.sent, want, obj, validation)
 	if err == nil {
 		c.entry.Request(obj)

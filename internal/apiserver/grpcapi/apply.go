@@ -39,6 +39,9 @@ func (g *Service) Apply(r *wherryv1.ApplyRequest, out grpc.ServerStreamingServer
 	if err != nil {
 		return err
 	}
+	if !g.s.HasRole(u) { // no object can be authorized before the manifest is parsed, and aliases make even a small one costly
+		return apierr.New(apierr.ErrForbidden, "a user without a role cannot apply a manifest; ask an administrator for a role")
+	}
 	a := &application{
 		server:       g.s,
 		auditor:      Auditor{Log: g.Audit, User: g.user},

@@ -44,8 +44,7 @@ func Check(text []byte) error {
 	if err := CheckDirectives(text); err != nil {
 		return err
 	}
-	mayHaveAliases := bytes.ContainsRune(text, '&') && bytes.ContainsRune(text, '*')
-	if !mayHaveAliases || json.Valid(text) {
+	if !MayHaveAliases(text) {
 		return nil
 	}
 	var root nodes.Node // a tree in which aliases are pointers
@@ -58,6 +57,11 @@ func Check(text []byte) error {
 		return ErrAliases
 	}
 	return nil
+}
+
+// MayHaveAliases reports whether text has the characters of an anchor and an alias, and is not JSON.
+func MayHaveAliases(text []byte) bool {
+	return bytes.ContainsRune(text, '&') && bytes.ContainsRune(text, '*') && !json.Valid(text)
 }
 
 // meter measures a tree as if its aliases were expanded.
