@@ -100,7 +100,7 @@ func (l *puller) findImage(ctx context.Context, p *podRecord, c *container) {
 
 // pull pulls an image in the background.
 func (l *puller) pull(ctx context.Context, p *podRecord, c *container, ref string, auths []images.Auth) {
-	ctx = l.begin(ctx, c)
+	ctx = images.WithOwner(l.begin(ctx, c), p.pod.Namespace)
 	p.event(corev1.EventTypeNormal, "Pulling", fmt.Sprintf("Pulling image %q", ref))
 	began := time.Now()
 	name := p.spec(c.name).Image

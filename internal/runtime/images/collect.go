@@ -26,7 +26,8 @@ func (c *collector) collect(ctx context.Context, round Collection) (done Collect
 		return done, err
 	}
 	images := c.catalog.snapshot()
-	excess := images.size() - c.catalog.cfg.MaxIndex/2
+	size, _ := images.size("")
+	excess := size - c.catalog.cfg.MaxIndex/4 // half of what one owner can get
 	for _, u := range unused {
 		unusedFor := time.Since(u.at)
 		fillsIndex := excess > 0 && unusedFor >= round.MinAge
@@ -37,7 +38,7 @@ func (c *collector) collect(ctx context.Context, round Collection) (done Collect
 			return done, err
 		}
 		if c.catalog.snapshot()[u.id] == nil {
-			excess -= records{u.id: images[u.id]}.size()
+			excess -= images[u.id].size()
 		}
 	}
 	return done, nil

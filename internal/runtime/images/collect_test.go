@@ -75,7 +75,8 @@ func TestIndexIsLimited(t *testing.T) {
 	}
 	importImage("oldest:1")
 	ids := b.pullSome(t, "a:1", "b:1", "c:1", "d:1", "e:1", "f:1")
-	b.catalog.cfg.MaxIndex = b.catalog.snapshot().size()
+	size, _ := b.catalog.snapshot().size("")
+	b.catalog.cfg.MaxIndex = 2 * size
 	b.pullSome(t, "f:1")
 	b.push(t, "new:1", two())
 	if _, err := b.Pull(t.Context(), b.host+"/new:1"); err == nil || !strings.Contains(err.Error(), "index is full") {
@@ -84,6 +85,15 @@ func TestIndexIsLimited(t *testing.T) {
 	b.collect(t, Collection{MinAge: time.Hour})
 	b.collect(t, Collection{InUse: is(ids[0])}, ids[1:5]...)
 	must(b.Pull(t.Context(), b.host+"/new:1"))(t)
+	size, _ = b.catalog.snapshot().size("")
+	b.catalog.cfg.MaxIndex = size + 1
+	other := two()
+	other.Cmd = []string{"other"}
+	b.push(t, "other:1", other)
+	id := must(b.Pull(WithOwner(t.Context(), "shop"), b.host+"/other:1"))(t).ID
+	if owner := b.catalog.snapshot()[id].Owner; owner != "shop" {
+		t.Errorf("the image belongs to %q, want shop", owner)
+	}
 	b.catalog.cfg.MaxIndex = 1
 	importImage("newest:1")
 }

@@ -33,7 +33,7 @@ type Config struct {
 	OS         string              // wanted platform; default linux
 	Arch       string              // default runtime.GOARCH
 	Parallel   int                 // layers unpacked at once, and fetched at once for each image; default 4
-	MaxIndex   int                 // bytes of the index, which is always in memory, beyond which no further image is pulled; default 16 MiB
+	MaxIndex   int                 // bytes of the index, which is always in memory, that pulls may fill; default 16 MiB
 	Stall      time.Duration       // a transfer that receives next to nothing for this long is broken off; default 1 minute
 }
 

@@ -21,9 +21,20 @@ type index struct {
 	Images records `json:"images"`
 }
 
-// size returns the bytes that the records take in the index.
-func (all records) size() int {
-	data, _ := json.Marshal(all) // catalog.write reports the error
+// size returns the bytes that the records take in the index, and the part of them that belongs to an owner.
+func (all records) size(owner string) (total, owned int) {
+	for _, r := range all {
+		size := r.size()
+		total += size
+		if r.Owner == owner {
+			owned += size
+		}
+	}
+	return total, owned
+}
+
+func (r *record) size() int {
+	data, _ := json.Marshal(r) // catalog.write reports the error
 	return len(data)
 }
 
@@ -40,6 +51,7 @@ type record struct {
 	Stamp     string          `json:"stamp,omitempty"`     // of the files from which a built-in image was made
 	Logins    []string        `json:"logins,omitempty"`    // see proofs; empty if all pods may use the image
 	Templates []string        `json:"templates,omitempty"` // see Remember
+	Owner     string          `json:"owner,omitempty"`     // see WithOwner
 	Size      int64           `json:"size"`
 	Layers    []layer         `json:"layers"` // bottom first
 	Config    ContainerConfig `json:"config"`

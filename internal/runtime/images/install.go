@@ -61,7 +61,7 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 			return Image{}, errReserved(tag)
 		}
 	}
-	if err := in.checkRoom(b, n); err != nil {
+	if err := in.checkRoom(ownerOf(ctx), b, n); err != nil {
 		return Image{}, err
 	}
 	release := in.hold(ctx, b)
@@ -71,6 +71,7 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 		return Image{}, err
 	}
 	r := b.record(layers)
+	r.Owner = ownerOf(ctx)
 	for _, index := range b.indexes {
 		r.Documents = append(r.Documents, digestOf(index))
 	}
@@ -86,15 +87,30 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 	return in.disk.image(r), nil
 }
 
-// checkRoom refuses a new image whose record is too large, and the pull of a new image while the index is full.
-func (in *installer) checkRoom(b *bundle, n naming) error {
+// ownerKey is the context key of WithOwner.
+type ownerKey struct{}
+
+// WithOwner returns a context whose pulls count towards the share of a namespace in Config.MaxIndex.
+func WithOwner(ctx context.Context, namespace string) context.Context {
+	return context.WithValue(ctx, ownerKey{}, namespace)
+}
+
+func ownerOf(ctx context.Context) string {
+	owner, _ := ctx.Value(ownerKey{}).(string)
+	return owner
+}
+
+// checkRoom refuses a new image whose record is too large. It also refuses to pull a new image for an owner that has as much of the
+// index as is left for the others.
+func (in *installer) checkRoom(owner string, b *bundle, n naming) error {
 	images := in.catalog.snapshot()
 	if images[b.manifest.Config.Digest] != nil {
 		return nil
 	}
 	isPull := !n.importing && len(n.imported) == 0 && n.stamp == ""
-	if isPull && images.size() >= in.cfg.MaxIndex {
-		return fmt.Errorf("the node has %d images, and its index is full: remove unused images with `wherry image prune`", len(images))
+	if total, owned := images.size(owner); isPull && owned >= in.cfg.MaxIndex-total {
+		return fmt.Errorf("the node has %d images, and the namespace's share of their index is full: "+
+			"delete pods, and remove their images with `wherry image prune`", len(images))
 	}
 	return b.checkRecordSize()
 }
