@@ -43,7 +43,10 @@ func checkSubPath(sub string) error {
 
 // SubPath returns a path that shows sub of a volume of Files, for the mount with the given name. If the volume lacks sub, the
 // path shows an empty directory of its own until the next call of SubPath.
-func (s *Store) SubPath(_ context.Context, podID, mount, volume, sub string) (string, error) {
+func (s *Store) SubPath(ctx context.Context, podID, mount, volume, sub string) (string, error) {
+	if err := ctx.Err(); err != nil {
+		return "", err
+	}
 	if err := errors.Join(beneath.Check(podID), beneath.Check(mount)); err != nil {
 		return "", fmt.Errorf("mount of a subPath: %w", err)
 	}
@@ -174,6 +177,12 @@ func inheritOwner(root *os.Root, dir string) error {
 
 // clearAt removes what is mounted at target, and target itself.
 func clearAt(target string) error {
+	// Reading the mount table for each of a pod's mounts would take quadratic time. Remove fails for a mount point, and for a directory
+	// that is not empty.
+	_ = unix.Unmount(target, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
+	if err := os.Remove(target); err == nil || errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
 	if err := mounts.Detach(target); err != nil {
 		return err
 	}

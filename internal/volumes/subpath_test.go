@@ -1,6 +1,8 @@
 package volumes
 
 import (
+	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -73,6 +75,33 @@ func TestSubPath(t *testing.T) {
 	}
 	if st, err := os.Stat(filepath.Join(memory, "x")); err != nil || st.Mode()&os.ModeSticky == 0 {
 		t.Errorf("a directory in a tmpfs is not sticky: %v, %v", st, err)
+	}
+}
+
+func TestSubPathEndsWithItsContext(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := open(t).SubPath(ctx, "pod-1", "c-0", t.TempDir(), "missing"); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want %v", err, context.Canceled)
+	}
+}
+
+// The files below a mount belong to the volume, and must survive.
+func TestClearAtRemovesNoMountedFile(t *testing.T) {
+	testkit.NeedsRoot(t)
+	volume := t.TempDir()
+	noError(t, os.WriteFile(filepath.Join(volume, "file"), nil, 0o600))
+	for _, mountPoints := range [][]string{nil, {"."}, {".", "."}, {"below"}} {
+		target := filepath.Join(t.TempDir(), "target")
+		for _, name := range mountPoints {
+			noError(t, os.MkdirAll(filepath.Join(target, name), 0o700))
+			noError(t, unix.Mount(volume, filepath.Join(target, name), "", unix.MS_BIND, ""))
+		}
+		noError(t, clearAt(target))
+		if _, err := os.Lstat(target); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("with mounts at %q, the target remains: %v", mountPoints, err)
+		}
+		must(os.Stat(filepath.Join(volume, "file")))(t)
 	}
 }
 
