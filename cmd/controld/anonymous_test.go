@@ -363,6 +363,9 @@ func TestLargeObjectsNeedARole(t *testing.T) {
 	if err := client.send(t.Context(), "GET /version?"+strings.Repeat("a", 32<<10), "x", "", nil); fmt.Sprint(err) != "status 403" {
 		t.Errorf("a long URL without credentials: got %v, want status 403", err)
 	}
+	if err := client.send(t.Context(), "GET /version", "accept", strings.Repeat("*/*,", 1000), nil); fmt.Sprint(err) != "status 403" {
+		t.Errorf("a long Accept without credentials: got %v, want status 403", err)
+	}
 	list := &wherryv1.ListRequest{Target: &wherryv1.Target{Version: "v1", Resource: "pods"}, Selection: &wherryv1.Selection{Labels: large}}
 	longName := &wherryv1.Target{Version: "v1", Resource: "pods", Name: strings.Repeat("a", 1<<20)}
 	create := &wherryv1.CreateRequest{

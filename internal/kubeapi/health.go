@@ -45,7 +45,7 @@ func (h *healthHandler) serve(c *call, parts []string) error {
 			delete(skip, check.Name)
 		} else if err := check.Run(c.r.Context()); err != nil {
 			failed = append(failed, check.Name)
-			h.log.Warn("health check failed", "check", check.Name, "err", err)
+			h.logFailure(c, check.Name, err)
 			fmt.Fprintf(&text, "[-]%s failed: reason withheld\n", check.Name)
 		} else {
 			fmt.Fprintf(&text, "[+]%s ok\n", check.Name)
@@ -70,6 +70,13 @@ func (h *healthHandler) serve(c *call, parts []string) error {
 	return c.reply.text(http.StatusOK, text.String())
 }
 
+// logFailure logs a failed check, unless the client has ended the check. Any client can do so with a short timeout.
+func (h *healthHandler) logFailure(c *call, check string, err error) {
+	if c.r.Context().Err() == nil {
+		h.log.Warn("health check failed", "check", check, "err", err)
+	}
+}
+
 // serveCheck reports the result of one check.
 func (h *healthHandler) serveCheck(c *call, checks []Check, name string) error {
 	for _, check := range checks {
@@ -77,7 +84,7 @@ func (h *healthHandler) serveCheck(c *call, checks []Check, name string) error {
 			continue
 		}
 		if err := check.Run(c.r.Context()); err != nil {
-			h.log.Warn("health check failed", "check", name, "err", err)
+			h.logFailure(c, name, err)
 			return c.reply.text(http.StatusInternalServerError, fmt.Sprintf("internal server error: %s check failed\n", name))
 		}
 		return c.reply.text(http.StatusOK, "ok")

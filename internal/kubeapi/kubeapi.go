@@ -229,7 +229,7 @@ func (s *Server) serve(c *call) error {
 	if err := cmp.Or(c.badTimeout, err); err != nil {
 		return err
 	}
-	if len(c.r.RequestURI) > authz.MaxWithoutRole && s.cfg.HasRole != nil && !s.cfg.HasRole(c.user) {
+	if needsRole(c.r) && s.cfg.HasRole != nil && !s.cfg.HasRole(c.user) {
 		return authz.ErrNoRole
 	}
 	if to, err := s.aggregator.find(c); err != nil || to != nil {
@@ -252,6 +252,17 @@ func (s *Server) serve(c *call) error {
 		return s.serveResource(c)
 	}
 	return s.servePath(c)
+}
+
+// needsRole reports whether a request has a part that is costly to parse, and exceeds authz.MaxWithoutRole.
+func needsRole(r *http.Request) bool {
+	size := 0
+	for _, name := range []string{"Accept", "Accept-Encoding", "Content-Type"} {
+		for _, value := range r.Header[name] {
+			size += len(value) + len(",")
+		}
+	}
+	return max(size, len(r.RequestURI)) > authz.MaxWithoutRole
 }
 
 // action returns the verb and the target for which the request will be authorized.

@@ -6,6 +6,7 @@ package connbudget
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"net/netip"
@@ -80,8 +81,8 @@ func (b *Budget) Trust(ctx context.Context, trusted func() bool) {
 // Request charges a request with its headers. The request must be refused if Request returns false: its connection was closed.
 func (b *Budget) Request(ctx context.Context, header map[string][]string) bool {
 	c := b.connOf(ctx)
-	if c == nil {
-		return true
+	if c == nil { // the connection is trusted, or else its server has closed it and canceled its queued requests
+		return !errors.Is(ctx.Err(), context.Canceled)
 	}
 	cost := requestCost
 	for name, values := range header {

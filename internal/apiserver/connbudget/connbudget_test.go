@@ -146,3 +146,14 @@ func TestGrowingHeap(t *testing.T) {
 		})
 	}
 }
+
+func TestQueuedRequestOfAClosedConnectionIsRefused(t *testing.T) {
+	b := New(1 << 20)
+	s := connect(t, b, "192.0.2.1")
+	queued, cancel := context.WithCancel(s.ctx)
+	cancel()
+	s.served.Close()
+	if b.Request(queued, nil) {
+		t.Error("the request is served, and no connection is charged")
+	}
+}

@@ -13,11 +13,17 @@ import (
 // and need quadratic time to join these errors: 16 KiB of text would allocate gigabytes.
 const maxUnchecked = 16
 
+// maxRequirements limits the requirements of a selector in a query. Each takes hundreds of times its two bytes.
+const maxRequirements = 100
+
 // whiteSpace is what labels.Parse skips. Any other white space is part of a value, and makes it invalid.
 const whiteSpace = " \t\r\n"
 
 // Parse is labels.Parse for text that a client has chosen.
 func Parse(text string) (labels.Selector, error) {
+	if countRequirements(text) > maxRequirements {
+		return nil, fmt.Errorf("a label selector may have %d requirements; join values as in `key in (a,b)`", maxRequirements)
+	}
 	_, lists, _ := strings.Cut(text, "(")
 	for part := range strings.SplitSeq(lists, "(") {
 		list, _, _ := strings.Cut(part, ")")
@@ -30,6 +36,21 @@ func Parse(text string) (labels.Selector, error) {
 		}
 	}
 	return labels.Parse(text)
+}
+
+// countRequirements counts the parts between the commas outside of parentheses.
+func countRequirements(text string) int {
+	count := 1
+	inList := false
+	for _, r := range text {
+		switch {
+		case r == '(' || r == ')':
+			inList = r == '('
+		case r == ',' && !inList:
+			count++
+		}
+	}
+	return count
 }
 
 // Convert is metav1.LabelSelectorAsSelector for a selector that may be invalid.
