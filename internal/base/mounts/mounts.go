@@ -22,11 +22,11 @@ func Below(dirs ...string) ([]string, error) {
 		}
 		prefixes = append(prefixes, dir+"/")
 	}
-	all, err := mountinfo.GetMounts(nil)
-	for _, m := range slices.Backward(all) {
-		if slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(m.Mountpoint+"/", p) }) {
-			points = append(points, m.Mountpoint)
-		}
+	found, err := mountinfo.GetMounts(func(m *mountinfo.Info) (skip, stop bool) { // so that the whole table is never in memory
+		return !slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(m.Mountpoint+"/", p) }), false
+	})
+	for _, m := range slices.Backward(found) {
+		points = append(points, m.Mountpoint)
 	}
 	return points, err
 }

@@ -101,8 +101,32 @@ func (v *podVolumes) setPaths(paths map[string]string) {
 	v.byName = paths
 }
 
+// maxNodeMounts limits the mounts that a pod may cause in the node's mount table. The kernel allows 100,000 in all, and copies the
+// table for each container that starts.
+const maxNodeMounts = 256
+
+// checkMountCount counts each volume, and each subPath of a volume with files from the API.
+func checkMountCount(pod *corev1.Pod) error {
+	count := len(pod.Spec.Volumes)
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		for _, m := range c.VolumeMounts {
+			if m.SubPath+m.SubPathExpr != "" && readOnly(pod, m.Name) {
+				count++
+			}
+		}
+	}
+	if count > maxNodeMounts {
+		return fmt.Errorf("the pod has %d volumes and subPaths of configMap, secret, downwardAPI and projected volumes, and the limit is %d; "+
+			"combine them in a projected volume", count, maxNodeMounts)
+	}
+	return nil
+}
+
 // setUp creates the volumes before the first container starts.
 func (v *podVolumes) setUp(ctx context.Context, p *podRecord) error {
+	if err := checkMountCount(p.pod); err != nil && !p.state.ran() {
+		return p.setUp(mountReason(err), err)
+	}
 	err := v.apply(ctx, p)
 	if errors.Is(err, volumes.ErrAttachLimit) && !p.state.sandbox && !p.state.ran() {
 		// The pod's replacement can go to another node.

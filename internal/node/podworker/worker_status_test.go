@@ -3,6 +3,7 @@ package podworker
 import (
 	"context"
 	"errors"
+	"slices"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -84,6 +85,19 @@ func TestConfigProblems(t *testing.T) {
 		w.Refuse("NodePorts", "no")
 		b.group.Go(func() { w.Run(b.ctx) })
 		b.is(p, "Failed(NodePorts)")
+	})
+}
+
+func TestMountsOfAPodAreLimited(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+		p.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{DownwardAPI: &corev1.DownwardAPIVolumeSource{}}}}
+		p.Spec.Containers[0].VolumeMounts = slices.Repeat([]corev1.VolumeMount{{Name: "v", MountPath: "/v", SubPath: "a"}}, maxNodeMounts)
+		b.run(p)
+		b.is(p, "Pending | a ContainerCreating")
+		if !b.had("Warning FailedMount: the pod has 257 volumes and subPaths") {
+			t.Errorf("events %v", b.events)
+		}
 	})
 }
 
