@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Check is a named health check.
@@ -70,9 +71,10 @@ func (h *healthHandler) serve(c *call, parts []string) error {
 	return c.reply.text(http.StatusOK, text.String())
 }
 
-// logFailure logs a failed check, unless the client has ended the check. Any client can do so with a short timeout.
+// logFailure logs a failed check, unless the client has ended the check at once. Any client can do so with a short timeout.
 func (h *healthHandler) logFailure(c *call, check string, err error) {
-	if c.r.Context().Err() == nil {
+	const usualTimeout = 500 * time.Millisecond
+	if c.r.Context().Err() == nil || time.Since(c.began) >= usualTimeout {
 		h.log.Warn("health check failed", "check", check, "err", err)
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/wherry-project/wherry/internal/base/safeyaml"
 )
 
-// MaxWithoutRole bounds the URL or the gRPC message of a user without a role, in bytes. Selectors and manifests are parsed before they
-// can be authorized, which takes up to 500 times their size, and thousands of watches can begin at once.
+// MaxWithoutRole bounds the URL, the media types or the gRPC message of a user without a role, in bytes. They are parsed before the
+// request can be authorized, which takes up to 500 times their size, and thousands of watches can begin at once.
 const MaxWithoutRole = 1 << 10
 
 // ErrNoRole refuses a request above MaxWithoutRole.

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 )
@@ -19,12 +20,20 @@ type SizeLimit struct {
 
 // Unary is the interceptor for unary calls.
 func (l SizeLimit) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	if !isDaemonTraffic(info.FullMethod) {
+	if !isDaemonTraffic(info.FullMethod) && !isJoin(info.FullMethod, req) {
 		if err := l.check(ctx, req); err != nil {
 			return nil, err
 		}
 	}
 	return next(ctx, req)
+}
+
+// isJoin reports whether a call may be that of a joining machine. Such a machine has no role yet, and sends its labels and names.
+func isJoin(method string, request any) bool {
+	const maxJoin = 16 << 10
+	m, ok := request.(proto.Message)
+	joins := method == internalv1.Membership_Join_FullMethodName || method == internalv1.Membership_CheckJoin_FullMethodName
+	return joins && ok && proto.Size(m) <= maxJoin
 }
 
 // Stream is the interceptor for streams.

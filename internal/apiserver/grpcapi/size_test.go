@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 	reflectionv1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
 
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
@@ -35,5 +36,20 @@ func TestEveryMessageOfReflectionIsLimited(t *testing.T) {
 	})
 	if !errors.Is(err, authz.ErrNoRole) {
 		t.Errorf("the large second message gets %v, want %v", err, authz.ErrNoRole)
+	}
+}
+
+func TestJoinMayBeLarger(t *testing.T) {
+	limit := grpcapi.SizeLimit{
+		User:    func(context.Context) (api.User, error) { return api.User{}, nil },
+		HasRole: func(api.User) bool { return false },
+	}
+	info := &grpc.UnaryServerInfo{FullMethod: internalv1.Membership_Join_FullMethodName}
+	serve := func(context.Context, any) (any, error) { return "joined", nil }
+	for size, want := range map[int]error{8 << 10: nil, 32 << 10: authz.ErrNoRole} {
+		_, err := limit.Unary(t.Context(), &internalv1.JoinRequest{Name: strings.Repeat("a", size)}, info, serve)
+		if !errors.Is(err, want) {
+			t.Errorf("a join of %d bytes gets %v, want %v", size, err, want)
+		}
 	}
 }
