@@ -21,6 +21,7 @@ type servedPaths struct {
 func (s *servedPaths) widerRule(path string) (found *routing.Route) {
 	const maxElements = 16
 	elements := strings.SplitN(path, "/", maxElements)
+	found = s.prefixes[""] // also for an expression, which need not begin with a slash
 	for n := 1; n < len(elements); n++ {
 		found = cmp.Or(s.prefixes[strings.Join(elements[:n], "/")], found)
 	}

@@ -37,4 +37,8 @@ func TestWiderPrefixOfAnIngressServesARoutesPath(t *testing.T) {
 			t.Errorf("%s is served by %q, want %q", path, got, want)
 		}
 	}
+	root := pathsOf(&routing.Host{Routes: []*routing.Route{{Path: "/", Match: routing.Prefix}}})[""]
+	if root.widerRule("(?i)/api/.*") == nil {
+		t.Error("the root does not serve an expression")
+	}
 }
