@@ -3,11 +3,16 @@ package main
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/wherry-project/wherry/internal/runtime/shim"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
-func TestStartingExecsAreLimited(t *testing.T) {
+func TestStartingExecsAreLimited(t *testing.T) { faketime.Test(t, testStartingExecs) }
+
+func testStartingExecs(t *testing.T) {
+	began := time.Now()
 	s := &server{startingExecs: make(chan struct{}, maxStartingExecs)}
 	expect := func(abandoned chan struct{}, want string) {
 		t.Helper()
@@ -25,4 +30,7 @@ func TestStartingExecsAreLimited(t *testing.T) {
 	expect(abandoned, "earlier execs")
 	go func() { <-s.startingExecs }()
 	expect(nil, "missing")
+	if waited := time.Since(began); waited > 0 {
+		t.Errorf("the execs have waited for %v", waited)
+	}
 }

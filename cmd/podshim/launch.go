@@ -166,14 +166,11 @@ func (s *server) launch(l *shim.Launch, tty, stdin bool, abandoned <-chan struct
 	run.request.Close()
 	// Do not wait for podrun's exit, which takes a while. The program becomes a child of the shim even if it has ended by then.
 	err = json.NewDecoder(run.result).Decode(&run.launched)
-	run.result.Close()
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		if s.reaper.kill(run.pid, syscall.SIGSTOP) { // so that it starts no further child
-			shim.KillChildren(run.pid)
-			s.reaper.kill(run.pid, syscall.SIGKILL)
-		}
+		s.abort(run)
 		return nil, shim.Errorf(shim.KindInternal, "the program did not start within %v", launchTimeout)
 	}
+	run.result.Close()
 	if err != nil {
 		return nil, shim.Errorf(shim.KindInternal, "podrun exited (%s) without a result: %v", endText(run.wait()), errors.Join(werr, err))
 	}
@@ -193,6 +190,20 @@ func (s *server) launch(l *shim.Launch, tty, stdin bool, abandoned <-chan struct
 		run.socket.Close()
 	}
 	return &run.program, nil
+}
+
+// abort kills a podrun and the program that it is starting.
+func (s *server) abort(run *podrun) {
+	if s.reaper.kill(run.pid, syscall.SIGSTOP) { // so that it starts no further child
+		shim.KillChildren(run.pid)
+		s.reaper.kill(run.pid, syscall.SIGKILL)
+	}
+	// podrun may have exited at the last moment. The program is then a child of the shim, and only the result names it.
+	_ = run.result.SetDeadline(time.Now().Add(time.Second))
+	if json.NewDecoder(run.result).Decode(&run.launched) == nil && run.launched.Error == nil {
+		s.reaper.claim(run.launched.PID)
+		s.reaper.killGroup(run.launched.PID, syscall.SIGKILL)
+	}
 }
 
 func endText(ws syscall.WaitStatus) string {
