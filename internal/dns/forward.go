@@ -209,7 +209,7 @@ func (f *forwarder) ask(ctx context.Context, req *dns.Msg, q dns.Question, from 
 func (f *forwarder) acquire(client asker) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	// A pod alone counts twice, and stops when it has as many slots as are free. Many pods stop when they have twice as many.
+	// For a single pod, both terms are equal, which gives the half. For many pods, the first term is small, which gives two thirds.
 	if f.waiting[client]+f.waiting[asker{namespace: client.namespace}] >= 2*f.free {
 		return false
 	}

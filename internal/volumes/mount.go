@@ -177,8 +177,8 @@ func inheritOwner(root *os.Root, dir string) error {
 
 // clearAt removes what is mounted at target, and target itself.
 func clearAt(target string) error {
-	// Reading the mount table for each of a pod's mounts would take quadratic time. Remove fails for a mount point, and for a directory
-	// that is not empty.
+	// First try without the mount table, because reading it for each of a pod's mounts takes quadratic time. That is safe: os.Remove
+	// fails for a mount point, and for a directory that is not empty.
 	_ = unix.Unmount(target, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
 	if err := os.Remove(target); err == nil || errors.Is(err, os.ErrNotExist) {
 		return nil

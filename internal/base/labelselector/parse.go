@@ -13,7 +13,7 @@ import (
 // and need quadratic time to join these errors: 16 KiB of text would allocate gigabytes.
 const maxUnchecked = 16
 
-// maxRequirements limits the requirements of a selector in a query. Each takes hundreds of times its two bytes.
+// maxRequirements limits the requirements of a selector in a query. A requirement of two bytes takes about a kilobyte when it is parsed.
 const maxRequirements = 100
 
 // whiteSpace is what labels.Parse skips. Any other white space is part of a value, and makes it invalid.

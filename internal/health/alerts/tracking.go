@@ -107,7 +107,7 @@ func (s *State) track(current []problems.Problem) {
 		case withinTotal && perShare[share] < maxPerShare:
 			s.Problems[id] = &tracked{Share: share}
 			perShare[share]++
-		case len(ended[share]) > 0: // a new problem matters more than an old one, and than the message about its end
+		case len(ended[share]) > 0: // a new problem displaces an old one, whose end is then not announced
 			delete(s.Problems, ended[share][0])
 			ended[share] = ended[share][1:]
 			s.Problems[id] = &tracked{Share: share}

@@ -27,7 +27,7 @@ func (c *collector) collect(ctx context.Context, round Collection) (done Collect
 	}
 	images := c.catalog.snapshot()
 	size, _ := images.size("")
-	excess := size - c.catalog.cfg.MaxIndex/4 // half of what one owner can get
+	excess := size - c.catalog.cfg.MaxIndex/4 // one namespace can fill half of the index, so begin well before
 	for _, u := range unused {
 		unusedFor := time.Since(u.at)
 		fillsIndex := excess > 0 && unusedFor >= round.MinAge

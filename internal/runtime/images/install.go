@@ -100,8 +100,8 @@ func ownerOf(ctx context.Context) string {
 	return owner
 }
 
-// checkRoom refuses a new image whose record is too large. It also refuses to pull a new image for an owner that has as much of the
-// index as is left for the others.
+// checkRoom refuses a new image whose record is too large. It also refuses to pull a new image for an owner that has filled half of
+// the room that other owners leave in the index.
 func (in *installer) checkRoom(owner string, b *bundle, n naming) error {
 	images := in.catalog.snapshot()
 	if images[b.manifest.Config.Digest] != nil {

@@ -52,7 +52,7 @@ func (s *Server) checkHeap() (full bool) {
 	return heap > floor+s.MaxHeap
 }
 
-// claimCheck reports whether the caller is to check the heap. One caller in heapCheckEvery is.
+// claimCheck reports whether the caller must check the heap. It returns true at most once in heapCheckEvery.
 func (g *heapGuard) claimCheck() bool {
 	now := time.Now().UnixNano()
 	last := g.checked.Load()
