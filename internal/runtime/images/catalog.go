@@ -98,11 +98,13 @@ func sortKey(i Image) string { return strings.Join(append(slices.Clone(i.RepoTag
 
 // change calls edit with a copy of the index and publishes the result, first on disk and then in
 // memory. edit must replace records, not modify them.
-func (c *catalog) change(edit func(records)) error {
+func (c *catalog) change(edit func(records) error) error {
 	c.commits.Lock()
 	defer c.commits.Unlock()
 	next := maps.Clone(c.snapshot())
-	edit(next)
+	if err := edit(next); err != nil {
+		return err
+	}
 	if err := c.write(next); err != nil {
 		return err
 	}

@@ -61,7 +61,7 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 			return Image{}, errReserved(tag)
 		}
 	}
-	if err := in.checkRoom(ownerOf(ctx), b, n); err != nil {
+	if err := in.checkRoom(in.catalog.snapshot(), ownerOf(ctx), b, n); err != nil {
 		return Image{}, err
 	}
 	release := in.hold(ctx, b)
@@ -79,7 +79,14 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 	if img, ok := in.catalog.use(r.ID, unchanged); ok {
 		return img, nil // repeating a pull writes nothing
 	}
-	if err := in.catalog.change(func(images records) { r = images.enter(r, n) }); err != nil {
+	err = in.catalog.change(func(images records) error {
+		if err := in.checkRoom(images, r.Owner, b, n); err != nil { // other pulls may have taken the room meanwhile
+			return err
+		}
+		r = images.enter(r, n)
+		return nil
+	})
+	if err != nil {
 		return Image{}, err
 	}
 	in.added.Send() // a pending signal covers any number of images
@@ -102,8 +109,7 @@ func ownerOf(ctx context.Context) string {
 
 // checkRoom refuses a new image whose record is too large. It also refuses to pull a new image for an owner that has filled half of
 // the room that other owners leave in the index.
-func (in *installer) checkRoom(owner string, b *bundle, n naming) error {
-	images := in.catalog.snapshot()
+func (in *installer) checkRoom(images records, owner string, b *bundle, n naming) error {
 	if images[b.manifest.Config.Digest] != nil {
 		return nil
 	}

@@ -5,21 +5,25 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
 	"strings"
 	"testing"
+
+	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
 func TestDocumentsAreLimited(t *testing.T) {
 	digest := digestOf(nil)
 	for _, tt := range []struct{ name, config, layers, want string }{
 		{"many layers", "", strings.Repeat(",{}", 70_000), "list elements"},
+		{"a long media type", "", fmt.Sprintf(`,{"digest":%q,"mediaType":%q}`, digest, strings.Repeat("a", 200)), "media type"},
 		{"many variables", `"Env":[""` + strings.Repeat(`,""`, 70_000) + "]", "", "list elements"},
 	} {
-		config := fmt.Appendf(nil, `{"os":"linux","config":{%s},"rootfs":{"diff_ids":[%q]}}`, tt.config, digest)
+		config := fmt.Appendf(nil, `{"os":"linux","config":{%s},"rootfs":{"diff_ids":[%[2]q,%[2]q]}}`, tt.config, digest)
 		raw := fmt.Appendf(nil, `{"config":{"digest":%q},"layers":[{"digest":%q}%s]}`, digestOf(config), digest, tt.layers)
 		if _, err := newBundle(raw, config, "linux", ""); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: got %v, want an error about %s", tt.name, err, tt.want)
@@ -36,6 +40,25 @@ func TestRecordIsLimited(t *testing.T) {
 		if _, err := b.Pull(t.Context(), b.host+"/"+name); err == nil || !strings.Contains(err.Error(), "variables") {
 			t.Errorf("%s: got %v, want an error about the variables", name, err)
 		}
+	}
+}
+
+func TestShareOfTheIndexIsCheckedAfterTheDownload(t *testing.T) {
+	b := newBench(t)
+	b.catalog.cfg.MaxIndex = 1
+	slow := b.push(t, "slow:1", testimage.Spec{Layers: []testimage.Layer{{{Name: "slow"}}}})
+	layer := must(slow.LayerDigests())(t)[0]
+	b.push(t, "fast:1", two())
+	b.reg.SetFault(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if strings.HasSuffix(r.URL.Path, layer) {
+			if _, err := b.Pull(t.Context(), b.host+"/fast:1"); err != nil {
+				t.Error(err)
+			}
+		}
+		next.ServeHTTP(w, r)
+	})
+	if _, err := b.Pull(t.Context(), b.host+"/slow:1"); err == nil || !strings.Contains(err.Error(), "index is full") {
+		t.Errorf("got %v, want an error about the index", err)
 	}
 }
 

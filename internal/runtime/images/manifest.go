@@ -34,9 +34,11 @@ const (
 	maxDocument = 8 << 20  // a manifest, config or archive index, in bytes
 	maxCommas   = 1 << 16  // in a document
 	maxRecord   = 64 << 10 // bytes that the index holds of an image's documents
-	maxLayers   = 127
-	maxVolumes  = 127 // each is a mount
-	maxIndexes  = 3   // one inside the other
+	// maxMediaType limits a layer's type, which the layer passes on to the records of other images.
+	maxMediaType = 128
+	maxLayers    = 127
+	maxVolumes   = 127 // each is a mount
+	maxIndexes   = 3   // one inside the other
 )
 
 // parseDocument decodes a manifest, index or config. It limits their lists, in which two bytes can take a hundred in memory.
@@ -221,6 +223,9 @@ func (b *bundle) check(wantOS, wantArch string) error {
 		}
 		if strings.HasSuffix(l.MediaType, "+encrypted") {
 			return fmt.Errorf("layer %d is encrypted, which is not supported", i)
+		}
+		if len(l.MediaType) > maxMediaType {
+			return fmt.Errorf("layer %d: the media type has more than %d bytes", i, maxMediaType)
 		}
 		if l.Size < 0 {
 			return fmt.Errorf("layer %d: size %d", i, l.Size)

@@ -144,7 +144,10 @@ func (s *Store) Remember(template string, img Image) error {
 	if last, ok := s.Remembered(template); ok && last.ID == img.ID {
 		return nil
 	}
-	return s.catalog.change(func(images records) { images.remember(template, img.ID) })
+	return s.catalog.change(func(images records) error {
+		images.remember(template, img.ID)
+		return nil
+	})
 }
 
 // Remembered returns the image that the pods of a template ran last, and reports whether it is still on
