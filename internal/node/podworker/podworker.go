@@ -123,6 +123,8 @@ type Node struct {
 	Log     *slog.Logger
 
 	ranges ranges
+
+	orphans orphanMounts
 }
 
 // Cluster provides what a pod's files and environment contain.

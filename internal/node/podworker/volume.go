@@ -69,6 +69,7 @@ func volumeNames(list ...*corev1.Container) map[string]bool {
 
 // podVolumes sets up a pod's volumes.
 type podVolumes struct {
+	orphans       *orphanMounts
 	store         Volumes
 	cluster       Cluster
 	token         TokenSource
@@ -105,8 +106,8 @@ func (v *podVolumes) setPaths(paths map[string]string) {
 // table for each container that starts.
 const maxNodeMounts = 256
 
-// checkMountCount counts each volume, and each subPath of a volume with files from the API.
-func checkMountCount(pod *corev1.Pod) error {
+// countMounts counts each volume, and each subPath of a volume with files from the API.
+func countMounts(pod *corev1.Pod) int {
 	count := len(pod.Spec.Volumes)
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		for _, m := range c.VolumeMounts {
@@ -115,16 +116,21 @@ func checkMountCount(pod *corev1.Pod) error {
 			}
 		}
 	}
-	if count > maxNodeMounts {
+	return count
+}
+
+// checkRoom returns an error if the node's mount table has no room for a new pod.
+func (v *podVolumes) checkRoom(pod *corev1.Pod) error {
+	if count := countMounts(pod); count > maxNodeMounts {
 		return fmt.Errorf("the pod has %d volumes and subPaths of configMap, secret, downwardAPI and projected volumes, and the limit is %d; "+
 			"combine them in a projected volume", count, maxNodeMounts)
 	}
-	return nil
+	return v.orphans.check(pod.Namespace)
 }
 
 // setUp creates the volumes before the first container starts.
 func (v *podVolumes) setUp(ctx context.Context, p *podRecord) error {
-	if err := checkMountCount(p.pod); err != nil && !p.state.ran() {
+	if err := v.checkRoom(p.pod); err != nil && !p.state.ran() {
 		return p.setUp(mountReason(err), err)
 	}
 	err := v.apply(ctx, p)

@@ -23,6 +23,8 @@ type Worker struct {
 	metrics   *Metrics
 	endedLogs *endedlogs.Store // may be nil
 	log       *slog.Logger
+	mounts    podMounts
+	orphans   *orphanMounts
 
 	halted chan struct{} // closed by Run's goroutine; see Halted
 	freed  chan struct{} // closed by Run's goroutine; see Freed
@@ -110,7 +112,10 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 	w.devices = podDevices{manager: n.Devices, claims: n.ResourceClaims, uid: string(pod.UID)}
 	w.resizer = resizer{runtime: n.Runtime, cgroups: n.Cgroups}
 	w.diskGuard = diskGuard{disks: &n.Disks, tasks: w.tasks, log: w.log}
+	w.mounts = podMounts{namespace: pod.Namespace, count: countMounts(pod)}
+	w.orphans = &n.orphans
 	w.volumes = &podVolumes{
+		orphans:       &n.orphans,
 		store:         n.Volumes,
 		cluster:       n.Cluster,
 		token:         n.Token,
@@ -214,6 +219,9 @@ type Pending struct{ Reason, Message string }
 
 // WantPending is like Want for a pod whose resize has to wait. The pod must have its former resources.
 func (w *Worker) WantPending(pod *corev1.Pod, why Pending) {
+	if pod == nil {
+		w.orphans.add(w.Done(), w.mounts)
+	}
 	w.mail.post(func(c *changes) { c.desired = &desired{pod: pod, pending: why} })
 }
 

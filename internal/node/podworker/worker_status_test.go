@@ -101,6 +101,29 @@ func TestMountsOfAPodAreLimited(t *testing.T) {
 	})
 }
 
+func TestMountsOfOrphansDelayOnlyTheirNamespace(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		orphan := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+		orphan.UID = "orphan"
+		orphan.Spec.Volumes = make([]corev1.Volume, maxOrphanMounts)
+		w := New(b.node, orphan, nil)
+		w.Want(nil)
+		if err := b.node.orphans.check("other"); err != nil {
+			t.Error("another namespace:", err)
+		}
+		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+		p.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}}}
+		b.run(p)
+		b.is(p, "Pending | a ContainerCreating")
+		if !b.had("Warning FailedMount: waiting until the node has removed 1024 mounts") {
+			t.Errorf("events %v", b.events)
+		}
+		b.group.Go(func() { w.Run(b.ctx) })
+		time.Sleep(time.Minute)
+		b.is(p, "Running Ready | a Running ready")
+	})
+}
+
 func TestOverwrittenStatusIsResent(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))

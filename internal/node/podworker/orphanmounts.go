@@ -1,0 +1,63 @@
+package podworker
+
+import (
+	"fmt"
+	"maps"
+	"sync"
+)
+
+// maxOrphanMounts is the number of mounts of a namespace's orphans at which its new pods wait. An orphan is a pod that is gone from the
+// API, and so counts against no quota. A tenant can delete pods by force faster than the node removes their mounts.
+const maxOrphanMounts = 4 * maxNodeMounts
+
+// podMounts is the result of countMounts for a pod.
+type podMounts struct {
+	namespace string
+	count     int
+}
+
+// orphanMounts has the mounts of the node's orphans. Its zero value is ready, and it is safe for concurrent use.
+type orphanMounts struct {
+	mu sync.Mutex
+	// pods has the mounts by the channel that is closed when the pod has been removed.
+	pods map[<-chan struct{}]podMounts
+}
+
+// add counts the mounts of an orphan until done is closed.
+func (o *orphanMounts) add(done <-chan struct{}, mounts podMounts) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.pruneLocked()
+	if o.pods == nil {
+		o.pods = map[<-chan struct{}]podMounts{}
+	}
+	o.pods[done] = mounts
+}
+
+// check returns an error while the new pods of a namespace must wait.
+func (o *orphanMounts) check(namespace string) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.pruneLocked()
+	count := 0
+	for _, m := range o.pods {
+		if m.namespace == namespace {
+			count += m.count
+		}
+	}
+	if count >= maxOrphanMounts {
+		return fmt.Errorf("waiting until the node has removed %d mounts of the namespace's deleted pods", count)
+	}
+	return nil
+}
+
+func (o *orphanMounts) pruneLocked() {
+	maps.DeleteFunc(o.pods, func(done <-chan struct{}, _ podMounts) bool {
+		select {
+		case <-done:
+			return true
+		default:
+			return false
+		}
+	})
+}
