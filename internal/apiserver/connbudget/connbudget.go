@@ -172,10 +172,10 @@ func (c *conn) charge(memory, transferred int) {
 	if c.released.Load() {
 		return
 	}
-	c.awaitHeap()
 	for _, victim := range c.add(memory, transferred) {
 		victim.evict()
 	}
+	c.awaitHeap() // only now, because a paused request holds its headers
 }
 
 func (c *conn) add(memory, transferred int) (victims []*conn) {

@@ -157,3 +157,19 @@ func TestQueuedRequestOfAClosedConnectionIsRefused(t *testing.T) {
 		t.Error("the request is served, and no connection is charged")
 	}
 }
+
+// With compression, a hundred bytes can stand for a header of 240 KiB, which a paused request holds.
+func TestRequestIsChargedBeforeItPauses(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		b := New(4 * spared)
+		s := connect(t, b, "192.0.2.1")
+		s.send(denseBytes)
+		b.reclaimed = make(chan struct{})
+		defer close(b.reclaimed)
+		go b.Request(s.ctx, http.Header{"Cookie": {strings.Repeat("a", 4*spared)}})
+		time.Sleep(time.Second)
+		if !s.closed.Load() {
+			t.Error("the connection stays open")
+		}
+	})
+}
