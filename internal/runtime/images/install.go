@@ -94,19 +94,6 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 	return in.disk.image(r), nil
 }
 
-// ownerKey is the context key of WithOwner.
-type ownerKey struct{}
-
-// WithOwner returns a context whose pulls count towards the share of a namespace in Config.MaxIndex.
-func WithOwner(ctx context.Context, namespace string) context.Context {
-	return context.WithValue(ctx, ownerKey{}, namespace)
-}
-
-func ownerOf(ctx context.Context) string {
-	owner, _ := ctx.Value(ownerKey{}).(string)
-	return owner
-}
-
 // checkRoom refuses a new image whose record is too large. It also refuses to pull a new image for an owner that has filled half of
 // the room that other owners leave in the index.
 func (in *installer) checkRoom(images records, owner string, b *bundle, n naming) error {

@@ -4,7 +4,9 @@ import (
 	"archive/tar"
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -59,6 +61,23 @@ func TestShareOfTheIndexIsCheckedAfterTheDownload(t *testing.T) {
 	})
 	if _, err := b.Pull(t.Context(), b.host+"/slow:1"); err == nil || !strings.Contains(err.Error(), "index is full") {
 		t.Errorf("got %v, want an error about the index", err)
+	}
+}
+
+func TestDocumentsOfPullsInProgressAreLimited(t *testing.T) {
+	b := newBench(t)
+	b.push(t, "app:1", two())
+	greedy := WithOwner(t.Context(), "greedy")
+	stalled, release := b.puller.documents.lease(greedy)
+	must(io.Copy(io.Discard, counted(stalled, bytes.NewReader(make([]byte, maxHeldDocuments)))))(t)
+	if _, err := b.Pull(greedy, b.host+"/app:1"); !errors.Is(err, errHeldDocuments) {
+		t.Errorf("a further pull: got %v, want %v", err, errHeldDocuments)
+	}
+	must(b.Pull(WithOwner(t.Context(), "shop"), b.host+"/app:1"))(t)
+	release()
+	must(b.Pull(greedy, b.host+"/app:1"))(t)
+	if len(b.puller.documents.bytes) > 0 {
+		t.Errorf("after all pulls, these bytes are held: %v", b.puller.documents.bytes)
 	}
 }
 

@@ -22,6 +22,7 @@ type puller struct {
 	peers     *peerClient
 	cluster   func() (map[string]Registry, []Auth) // see Store.FollowCluster; may be nil
 	flights   flights
+	documents heldDocuments
 }
 
 // pull implements Store.Pull.
@@ -35,6 +36,8 @@ func (p *puller) pull(ctx context.Context, ref string, creds []Auth) (Image, err
 		return Image{}, err
 	}
 	f, err := p.flights.join(ctx, name, creds, func(ctx context.Context, f *flight) (Image, error) {
+		ctx, release := p.documents.lease(ctx)
+		defer release()
 		return p.run(ctx, f, name, creds)
 	})
 	if err != nil {

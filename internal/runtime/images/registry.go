@@ -268,13 +268,15 @@ func (r *repository) read(ctx context.Context, q request) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		doc, err := io.ReadAll(io.LimitReader(body, maxDocument+1))
+		doc, err := io.ReadAll(io.LimitReader(counted(ctx, body), maxDocument+1))
 		body.Close()
 		switch {
 		case len(doc) > maxDocument:
 			return nil, fmt.Errorf("%s has more than %d bytes", r.describe(q), maxDocument)
 		case err == nil:
 			return doc, nil
+		case errors.Is(err, errHeldDocuments):
+			return nil, err
 		case try == requestTries || ctx.Err() != nil:
 			return nil, fmt.Errorf("%s: %w: %w", r.describe(q), errBroken, withCause(ctx, err))
 		}
