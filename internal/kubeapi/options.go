@@ -72,7 +72,7 @@ func listOptions(q url.Values) (metav1.ListOptions, api.Selection, error) {
 	}
 	var err error
 	if o.LabelSelector != "" {
-		if sel.Labels, err = labelselector.Parse(o.LabelSelector); err != nil {
+		if sel.Labels, err = labelselector.ParseQuery(o.LabelSelector); err != nil {
 			return o, sel, apierr.BadRequest("%w", err)
 		}
 	}

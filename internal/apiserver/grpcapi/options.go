@@ -56,7 +56,7 @@ func target(t *wherryv1.Target) api.Target {
 
 func selectionOf(sel *wherryv1.Selection) (out api.Selection, err error) {
 	if sel.GetLabels() != "" {
-		if out.Labels, err = labelselector.Parse(sel.GetLabels()); err != nil {
+		if out.Labels, err = labelselector.ParseQuery(sel.GetLabels()); err != nil {
 			return out, apierr.BadField("selection.labels", "%w", err)
 		}
 	}

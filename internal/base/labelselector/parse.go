@@ -19,11 +19,16 @@ const maxRequirements = 100
 // whiteSpace is what labels.Parse skips. Any other white space is part of a value, and makes it invalid.
 const whiteSpace = " \t\r\n"
 
-// Parse is labels.Parse for text that a client has chosen.
-func Parse(text string) (labels.Selector, error) {
+// ParseQuery is Parse for the selector of a request, which is parsed before the request is authorized.
+func ParseQuery(text string) (labels.Selector, error) {
 	if countRequirements(text) > maxRequirements {
 		return nil, fmt.Errorf("a label selector may have %d requirements; join values as in `key in (a,b)`", maxRequirements)
 	}
+	return Parse(text)
+}
+
+// Parse is labels.Parse for text that a client has chosen.
+func Parse(text string) (labels.Selector, error) {
 	_, lists, _ := strings.Cut(text, "(")
 	for part := range strings.SplitSeq(lists, "(") {
 		list, _, _ := strings.Cut(part, ")")

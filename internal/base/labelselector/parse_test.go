@@ -12,7 +12,7 @@ func TestRequirementsAreLimited(t *testing.T) {
 		strings.Repeat("a in (b),", maxRequirements) + "a":      false,
 		"a in (" + strings.Repeat("b,", maxRequirements) + "b)": true,
 	} {
-		if _, err := Parse(text); (err == nil) != valid {
+		if _, err := ParseQuery(text); (err == nil) != valid {
 			t.Errorf("%.20s… of %d bytes: %v", text, len(text), err)
 		}
 	}

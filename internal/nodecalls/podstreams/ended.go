@@ -42,7 +42,7 @@ func (p *Pods) ListEndedPods(r *wherryv1.ListEndedPodsRequest, out grpc.ServerSt
 	if _, err := p.authorized(ctx, "get", r.GetNamespace(), r.GetPod(), "log"); err != nil {
 		return err
 	}
-	if _, err := labelselector.Parse(r.GetLabelSelector()); err != nil {
+	if _, err := labelselector.ParseQuery(r.GetLabelSelector()); err != nil {
 		return apierr.BadField("label_selector", "%w", err)
 	}
 	snap, uid, err := p.Streams.namespaceUID(ctx, r.GetNamespace())
