@@ -10,6 +10,8 @@ import (
 	"net"
 	"net/http"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/apiserver/connbudget"
 )
 
 const (
@@ -33,12 +35,12 @@ func (s *Server) Run(ctx context.Context, ln net.Listener, t *tls.Config) error 
 	// With HTTP/2, a client sends all its requests over one connection.
 	srv.HTTP2 = &http.HTTP2Config{
 		MaxConcurrentStreams: 1000,
-		MaxReadFrameSize:     16 << 10, // the server allocates a frame's buffer before its bytes arrive
+		MaxReadFrameSize:     connbudget.MaxFrameSize, // the server allocates a frame's buffer before its bytes arrive
 		SendPingTimeout:      30 * time.Second,
 		PingTimeout:          15 * time.Second,
 	}
 	served := make(chan error, 1)
-	go func() { served <- srv.ServeTLS(ln, "", "") }()
+	go func() { served <- connbudget.ServeTLS(srv, ln) }()
 	select {
 	case err := <-served:
 		return fmt.Errorf("serve the Kubernetes API: %w", err)

@@ -215,6 +215,9 @@ func (c *conn) evict() {
 	_ = c.Conn.Close() // the connection's server sees the error, and calls Close
 }
 
+// isTrusted reports whether the charges have ended without an eviction. An eviction sets evicted before released.
+func (c *conn) isTrusted() bool { return c.released.Load() && !c.evicted.Load() }
+
 func (c *conn) release() {
 	c.budget.untrusted.Delete(c.LocalAddr())
 	c.budget.mu.Lock()
