@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 
@@ -43,7 +42,7 @@ func (d *controld) grpcServer() *grpc.Server {
 	guard := grpcapi.Guard{Log: d.log} // first, and again behind the auditor, so that a call that panics is audited
 	size := grpcapi.SizeLimit{User: d.users.Call, HasRole: d.api.HasRole}
 	s := grpc.NewServer(
-		grpc.Creds(credentials.NewTLS(d.keys.ServerConfig())),
+		connbudget.TLS(d.keys.ServerConfig()),
 		grpc.ForceServerCodecV2(kubeapi.Codec(grpcapi.Codec())),
 		grpc.InTapHandle(d.flight.Tap),
 		connbudget.CancelOnClose(),
@@ -53,7 +52,7 @@ func (d *controld) grpcServer() *grpc.Server {
 		grpc.ChainStreamInterceptor(kubeapi.ArrivedStream, apierr.ServerStream, guard.Stream, auditor.Stream, guard.Stream,
 			d.users.ServerStream(openMethods()...), d.flight.Untrusted().Stream, grpcapi.StreamValues, grpcapi.StreamAction, size.Stream),
 		grpc.MaxConcurrentStreams(maxStreams),
-		grpc.MaxHeaderListSize(kubeapi.MaxHeaderBytes),
+		grpc.MaxHeaderListSize(connbudget.MaxHeaderBytes),
 		connbudget.NoCompression(),
 		grpc.ReadBufferSize(0), // TLS buffers already; the default would take 32 KiB more for each node
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 20 * time.Second, Timeout: listeners.KeepaliveTimeout}),

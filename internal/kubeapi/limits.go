@@ -18,9 +18,6 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// MaxHeaderBytes bounds the headers of a request over HTTPS and gRPC. A token of an OpenID provider may take half of it.
-const MaxHeaderBytes = 256 << 10
-
 // Limits bounds the load that clients can cause.
 type Limits struct {
 	// Reads and Writes bound the concurrent requests. Long-running requests do not

@@ -76,7 +76,7 @@ func (s *Server) server(ctx context.Context) *http.Server {
 	limit := s.cfg.Limits.Time + headerWait
 	return &http.Server{
 		Handler:           s,
-		MaxHeaderBytes:    MaxHeaderBytes,
+		MaxHeaderBytes:    connbudget.MaxHeaderBytes,
 		ReadHeaderTimeout: headerWait,
 		ReadTimeout:       limit,
 		WriteTimeout:      limit,

@@ -98,7 +98,7 @@ func (b *Budget) Request(ctx context.Context, header map[string][]string) bool {
 	}
 	b.mu.Unlock()
 	c.charge(cost, 0)
-	return !c.evicted.Load()
+	return !c.closed.Load()
 }
 
 // connOf returns the connection of a request over gRPC or HTTP, or nil if it is not charged.
@@ -156,9 +156,9 @@ type conn struct {
 	net.Conn
 	budget *Budget
 	from   netip.Prefix
-	// released means that the connection no longer counts, and evicted that the budget has closed it.
-	released, evicted atomic.Bool
-	done              chan struct{} // closed on release
+	// released means that the connection no longer counts, and closed that the budget or the server has closed it.
+	released, closed atomic.Bool
+	done             chan struct{} // closed on release
 
 	// These are guarded by budget.mu.
 	accepted, cost int64
@@ -202,7 +202,7 @@ func (c *conn) add(memory, transferred int) (victims []*conn) {
 func (b *Budget) shrinkLocked(limit int64) (victims []*conn) {
 	for b.used > limit {
 		victim := b.victimLocked()
-		victim.evicted.Store(true) // before its paused goroutines continue
+		victim.closed.Store(true) // before its paused goroutines continue
 		victim.releaseLocked()
 		victims = append(victims, victim)
 	}
@@ -211,12 +211,12 @@ func (b *Budget) shrinkLocked(limit int64) (victims []*conn) {
 
 // evict closes the socket. Request still finds the connection, to refuse the requests that its server has buffered.
 func (c *conn) evict() {
-	c.evicted.Store(true)
+	c.closed.Store(true)
 	_ = c.Conn.Close() // the connection's server sees the error, and calls Close
 }
 
-// isTrusted reports whether the charges have ended without an eviction. An eviction sets evicted before released.
-func (c *conn) isTrusted() bool { return c.released.Load() && !c.evicted.Load() }
+// isTrusted reports whether the charges have ended for an open connection. Closing a connection sets closed before released.
+func (c *conn) isTrusted() bool { return c.released.Load() && !c.closed.Load() }
 
 func (c *conn) release() {
 	c.budget.untrusted.Delete(c.LocalAddr())
@@ -247,7 +247,7 @@ func (c *conn) releaseLocked() {
 func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	c.charge(n, n)
-	if c.evicted.Load() {
+	if c.closed.Load() {
 		return 0, net.ErrClosed
 	}
 	return n, err
@@ -261,6 +261,7 @@ func (c *conn) Write(p []byte) (int, error) {
 
 // Close implements net.Conn.
 func (c *conn) Close() error {
+	c.closed.Store(true)
 	c.release()
 	return c.Conn.Close()
 }

@@ -147,6 +147,20 @@ func TestGrowingHeap(t *testing.T) {
 	}
 }
 
+// Otherwise each wave of a flood raises the baseline for the next wave.
+func TestMemoryOfClosedConnectionsRaisesNoBaseline(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		b := New(128 << 20)
+		start := time.Now()
+		b.heap = func() int64 { return int64(max(0, 1<<30-time.Since(start).Seconds()*(2<<30))) }
+		b.reclaimed = make(chan struct{})
+		b.reclaim(0)
+		if b.baseline != 0 {
+			t.Errorf("the baseline has risen to %d MiB", b.baseline>>20)
+		}
+	})
+}
+
 func TestQueuedRequestOfAClosedConnectionIsRefused(t *testing.T) {
 	b := New(1 << 20)
 	s := connect(t, b, "192.0.2.1")

@@ -2,14 +2,34 @@ package connbudget
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
 	"net"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/stats"
 	"google.golang.org/protobuf/proto"
 )
+
+// TLS is the option that secures a server's connections with config, and inspects those that are untrusted.
+func TLS(config *tls.Config) grpc.ServerOption {
+	return grpc.Creds(inspectedTLS{credentials.NewTLS(config)})
+}
+
+type inspectedTLS struct {
+	credentials.TransportCredentials
+}
+
+// ServerHandshake implements credentials.TransportCredentials.
+func (t inspectedTLS) ServerHandshake(socket net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	secure, info, err := t.TransportCredentials.ServerHandshake(socket)
+	if err != nil {
+		return nil, nil, err
+	}
+	return inspect(secure, socket), info, nil
+}
 
 // Stream is the interceptor that charges the responses of streams. gRPC queues them until the client reads, and a request of a few
 // bytes can ask reflection for a large one.
@@ -30,7 +50,7 @@ func (s chargedStream) SendMsg(m any) error {
 	if message, ok := m.(proto.Message); ok && !s.conn.released.Load() {
 		s.conn.charge(proto.Size(message), 0)
 	}
-	if s.conn.evicted.Load() {
+	if s.conn.closed.Load() {
 		return net.ErrClosed
 	}
 	return s.ServerStream.SendMsg(m)

@@ -40,10 +40,12 @@ func (c *conn) awaitHeap() {
 // baseline. used is the cost of all connections.
 func (b *Budget) reclaim(used int64) {
 	for {
+		before := b.heap()
 		liveheap.Collect()
 		heap := b.heap()
+		isShrinking := heap < before-before/16 // the servers are still dropping closed connections
 		b.mu.Lock()
-		if used <= spared {
+		if used <= spared && !isShrinking {
 			b.baseline = heap
 		}
 		if !b.hasGrownLocked(heap) {

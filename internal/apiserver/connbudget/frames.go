@@ -1,0 +1,127 @@
+package connbudget
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"runtime"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+)
+
+// The servers must have these limits too.
+const (
+	// MaxHeaderBytes bounds the headers of a request over HTTPS and gRPC. A token of an OpenID provider may take half of it.
+	MaxHeaderBytes = 256 << 10
+	// MaxFrameSize bounds an HTTP/2 frame. It is the default of RFC 9113.
+	MaxFrameSize = 16 << 10
+)
+
+// The names and values of an untrusted request's headers may take maxExpansion times their compressed size, plus twice HPACK's table.
+// Only a request that repeats a large header exceeds that.
+const (
+	maxExpansion = 4
+	hpackTable   = 4 << 10
+)
+
+var errExpansion = errors.New("the request's compressed headers expand too much")
+
+// inspector is the decrypted side of a connection. While the connection is untrusted, the inspector decodes each HTTP/2 frame before
+// the server gets the frame. A hundred bytes can stand for headers that cost net/http or gRPC 240 KiB and 10 ms, and both servers
+// refuse and hold some requests without calling a handler.
+type inspector struct {
+	net.Conn
+	charged *conn // nil after the inspection has ended
+	// framer is nil until the preface has arrived. It copies the bytes that it reads to inspected.
+	framer    *http2.Framer
+	inspected bytes.Buffer
+}
+
+// inspect wraps the TLS connection over socket. Only a socket from a Budget's listener is inspected.
+func inspect(secure, socket net.Conn) *inspector {
+	charged, _ := socket.(*conn)
+	return &inspector{Conn: secure, charged: charged}
+}
+
+// Read implements net.Conn. An error during the inspection closes the connection.
+func (c *inspector) Read(p []byte) (int, error) {
+	if c.inspected.Len() == 0 && c.charged != nil {
+		if err := c.inspectNext(); err != nil {
+			c.inspected.Reset()
+			c.charged.evict()
+			return 0, err
+		}
+	}
+	if c.inspected.Len() == 0 {
+		return c.Conn.Read(p)
+	}
+	return c.inspected.Read(p)
+}
+
+// inspectNext reads the preface or a frame into c.inspected, or ends the inspection.
+func (c *inspector) inspectNext() error {
+	switch {
+	case c.charged.closed.Load(): // closing the socket does not discard the frames that TLS has buffered
+		return net.ErrClosed
+	case c.charged.isTrusted():
+		c.charged = nil
+		c.framer = nil
+		c.inspected = bytes.Buffer{}
+		return nil
+	case c.framer == nil:
+		return c.inspectPreface()
+	default:
+		return c.inspectFrame()
+	}
+}
+
+// inspectPreface ends the inspection of a client that uses HTTP/1. Like net/http, it ignores the protocol that TLS has negotiated.
+func (c *inspector) inspectPreface() error {
+	const method = "PRI "
+	if _, err := io.CopyN(&c.inspected, c.Conn, int64(len(method))); err != nil {
+		return err
+	}
+	if c.inspected.String() != method {
+		c.charged = nil
+		return nil
+	}
+	c.framer = http2.NewFramer(io.Discard, io.TeeReader(c.Conn, &c.inspected))
+	c.framer.SetMaxReadFrameSize(MaxFrameSize)
+	c.framer.ReadMetaHeaders = hpack.NewDecoder(hpackTable, nil)
+	c.framer.MaxHeaderListSize = 2 * MaxHeaderBytes // the servers enforce the limit, and tell the client
+	_, err := io.CopyN(&c.inspected, c.Conn, int64(len(http2.ClientPreface)-len(method)))
+	return err
+}
+
+func (c *inspector) inspectFrame() error {
+	// The server's reader would otherwise keep the processor for a whole time slice. A flood of connections would then delay Raft,
+	// and the goroutines that free the memory of closed connections.
+	runtime.Gosched()
+	frame, err := c.framer.ReadFrame()
+	if malformed, ok := errors.AsType[http2.StreamError](err); ok {
+		return fmt.Errorf("malformed frame: %v", malformed.Cause) //nolint:errorlint // a server would end only the stream
+	} else if err != nil {
+		return err
+	}
+	headers, ok := frame.(*http2.MetaHeadersFrame)
+	if !ok {
+		return nil
+	}
+	text, size := 0, 0
+	for _, field := range headers.Fields {
+		text += len(field.Name) + len(field.Value)
+		size += int(field.Size())
+	}
+	isExpanded := text > maxExpansion*c.inspected.Len()+2*hpackTable
+	if isExpanded && !c.charged.isTrusted() { // the client may have gained trust during the wait for this frame
+		return errExpansion
+	}
+	c.charged.charge(size*denseCost, 0) // net/http makes a map of the header Trailer, and gRPC quotes and escapes a wrong value
+	if c.charged.closed.Load() {
+		return net.ErrClosed
+	}
+	return nil
+}
