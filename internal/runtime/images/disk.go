@@ -85,7 +85,10 @@ func (d *disk) intact(digest string) bool {
 }
 
 // readDocument returns a stored manifest, index or config, after verifying it.
-func (d *disk) readDocument(digest string) ([]byte, error) {
+func (d *disk) readDocument(digest string) ([]byte, error) { return d.readLeased(nil, digest) }
+
+// readLeased is readDocument for a pull, whose lease counts the document.
+func (d *disk) readLeased(lease *documentLease, digest string) ([]byte, error) {
 	if !validDigest(digest) {
 		return nil, fmt.Errorf("%q is not a sha256 digest", digest)
 	}
@@ -94,7 +97,7 @@ func (d *disk) readDocument(digest string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	raw, err := io.ReadAll(io.LimitReader(f, maxDocument))
+	raw, err := io.ReadAll(io.LimitReader(io.TeeReader(f, lease), maxDocument))
 	if err == nil && digestOf(raw) != digest {
 		return nil, fmt.Errorf("%s: %w", f.Name(), errDamaged)
 	}
@@ -110,9 +113,9 @@ func (d *disk) writeDocument(raw []byte) error {
 	return atomicfile.Options{TempDir: d.path("tmp")}.Write(d.blobPath(digest), raw, 0o600)
 }
 
-// readBundle returns the stored documents of the image with a manifest.
-func (d *disk) readBundle(digest string) (*bundle, error) {
-	raw, err := d.readDocument(digest)
+// readBundle returns the stored documents of the image with a manifest. lease may be nil.
+func (d *disk) readBundle(lease *documentLease, digest string) (*bundle, error) {
+	raw, err := d.readLeased(lease, digest)
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +123,7 @@ func (d *disk) readBundle(digest string) (*bundle, error) {
 	if err := json.Unmarshal(raw, &m); err != nil {
 		return nil, fmt.Errorf("parse manifest: %w", err)
 	}
-	config, err := d.readDocument(m.Config.Digest)
+	config, err := d.readLeased(lease, m.Config.Digest)
 	if err != nil {
 		return nil, err
 	}

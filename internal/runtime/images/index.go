@@ -3,6 +3,7 @@ package images
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"time"
@@ -26,11 +27,32 @@ func (all records) size(owner string) (total, owned int) {
 	for _, r := range all {
 		size := r.size()
 		total += size
-		if r.Owner == owner {
-			owned += size
-		}
+		owned += r.partOf(owner, size)
 	}
 	return total, owned
+}
+
+// partOf returns the part of the record's size that belongs to an owner.
+func (r *record) partOf(owner string, size int) int {
+	if owner != r.Owner {
+		return min(r.Guests[owner], size)
+	}
+	for _, added := range r.Guests {
+		size -= added
+	}
+	return max(size, 0)
+}
+
+// chargeGuest notes that owner has caused the growth of r since old. The catalog must not have published r.
+func (r *record) chargeGuest(owner string, old *record) {
+	added := r.size() - old.size()
+	if owner == r.Owner || added <= 0 {
+		return
+	}
+	guests := map[string]int{}
+	maps.Copy(guests, old.Guests)
+	guests[owner] += added
+	r.Guests = guests
 }
 
 func (r *record) size() int {
@@ -52,6 +74,7 @@ type record struct {
 	Logins    []string        `json:"logins,omitempty"`    // see proofs; empty if all pods may use the image
 	Templates []string        `json:"templates,omitempty"` // see Remember
 	Owner     string          `json:"owner,omitempty"`     // see WithOwner
+	Guests    map[string]int  `json:"guests,omitempty"`    // the bytes of this record that further owners have added
 	Size      int64           `json:"size"`
 	Layers    []layer         `json:"layers"` // bottom first
 	Config    ContainerConfig `json:"config"`
@@ -164,7 +187,7 @@ func (d *disk) scan() records {
 	images := records{}
 	entries, _ := os.ReadDir(d.path("blobs")) // unreadable blobs belong to no image
 	for _, e := range entries {
-		b, err := d.readBundle("sha256:" + e.Name())
+		b, err := d.readBundle(nil, "sha256:"+e.Name())
 		if err != nil {
 			continue // not a manifest
 		}

@@ -61,7 +61,8 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 			return Image{}, errReserved(tag)
 		}
 	}
-	if err := in.checkRoom(in.catalog.snapshot(), ownerOf(ctx), b, n); err != nil {
+	owner := ownerOf(ctx)
+	if err := in.checkRoom(in.catalog.snapshot(), owner, b, n); err != nil {
 		return Image{}, err
 	}
 	release := in.hold(ctx, b)
@@ -71,7 +72,7 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 		return Image{}, err
 	}
 	r := b.record(layers)
-	r.Owner = ownerOf(ctx)
+	r.Owner = owner
 	for _, index := range b.indexes {
 		r.Documents = append(r.Documents, digestOf(index))
 	}
@@ -80,10 +81,14 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 		return img, nil // repeating a pull writes nothing
 	}
 	err = in.catalog.change(func(images records) error {
-		if err := in.checkRoom(images, r.Owner, b, n); err != nil { // other pulls may have taken the room meanwhile
+		if err := in.checkRoom(images, owner, b, n); err != nil { // other pulls may have taken the room meanwhile
 			return err
 		}
+		old := images[r.ID]
 		r = images.enter(r, n)
+		if old != nil {
+			r.chargeGuest(owner, old)
+		}
 		return nil
 	})
 	if err != nil {
@@ -94,16 +99,20 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 	return in.disk.image(r), nil
 }
 
-// checkRoom refuses a new image whose record is too large. It also refuses to pull a new image for an owner that has filled half of
-// the room that other owners leave in the index.
+// checkRoom refuses a new image whose record is too large. It also refuses to pull a new image or a new name for an owner that has
+// filled half of the room that other owners leave in the index.
 func (in *installer) checkRoom(images records, owner string, b *bundle, n naming) error {
-	if images[b.manifest.Config.Digest] != nil {
+	old := images[b.manifest.Config.Digest]
+	if old != nil && old.hasNames(n) {
 		return nil
 	}
 	isPull := !n.importing && len(n.imported) == 0 && n.stamp == ""
 	if total, owned := images.size(owner); isPull && owned >= in.cfg.MaxIndex-total {
 		return fmt.Errorf("the node has %d images, and the namespace's share of their index is full: "+
 			"delete pods, and remove their images with `wherry image prune`", len(images))
+	}
+	if old != nil {
+		return nil
 	}
 	return b.checkRecordSize()
 }
@@ -135,8 +144,11 @@ func (r *record) covers(next *record, n naming) bool {
 		return false
 	}
 	hasContent := slices.Equal(r.Layers, next.Layers) && containsAll(r.documents(), next.documents())
-	hasNames := containsAll(r.Tags, n.tags) && containsAll(r.Digests, n.digests) && containsAll(r.Imported, n.imported)
-	return hasContent && hasNames && slices.Equal(admit(r, n.logins), r.Logins)
+	return hasContent && r.hasNames(n) && slices.Equal(admit(r, n.logins), r.Logins)
+}
+
+func (r *record) hasNames(n naming) bool {
+	return containsAll(r.Tags, n.tags) && containsAll(r.Digests, n.digests) && containsAll(r.Imported, n.imported)
 }
 
 // enter adds an image with the names n, which other images lose, and returns its record. Only an import takes an imported name:

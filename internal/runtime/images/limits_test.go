@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -69,7 +68,7 @@ func TestDocumentsOfPullsInProgressAreLimited(t *testing.T) {
 	b.push(t, "app:1", two())
 	greedy := WithOwner(t.Context(), "greedy")
 	stalled, release := b.puller.documents.lease(greedy)
-	must(io.Copy(io.Discard, counted(stalled, bytes.NewReader(make([]byte, maxHeldDocuments)))))(t)
+	must(leaseOf(stalled).Write(make([]byte, maxHeldDocuments)))(t)
 	if _, err := b.Pull(greedy, b.host+"/app:1"); !errors.Is(err, errHeldDocuments) {
 		t.Errorf("a further pull: got %v, want %v", err, errHeldDocuments)
 	}
@@ -78,6 +77,73 @@ func TestDocumentsOfPullsInProgressAreLimited(t *testing.T) {
 	must(b.Pull(greedy, b.host+"/app:1"))(t)
 	if len(b.puller.documents.bytes) > 0 {
 		t.Errorf("after all pulls, these bytes are held: %v", b.puller.documents.bytes)
+	}
+}
+
+// A repeated key leaves a list with one element, but with the capacity for all elements of its first value.
+func TestListElementsCountAsHeldDocuments(t *testing.T) {
+	ctx, release := new(heldDocuments).lease(t.Context())
+	defer release()
+	manifest := []byte(`{"layers":[{}` + strings.Repeat(",{}", 65_000) + `],"layers":[{}]}`)
+	for range 8 {
+		if _, err := leaseOf(ctx).Write(manifest); errors.Is(err, errHeldDocuments) {
+			return
+		}
+	}
+	t.Error("the lease has room for 8 manifests that take 6 MB each")
+}
+
+func TestDocumentsOnTheDiskCountAsHeld(t *testing.T) {
+	b := newBench(t)
+	b.push(t, "app:1", two())
+	id := must(b.Pull(t.Context(), b.host+"/app:1"))(t).ID
+	ctx, release := b.puller.documents.lease(t.Context())
+	defer release()
+	must(leaseOf(ctx).Write(make([]byte, maxHeldDocuments)))(t)
+	if _, err := b.disk.readBundle(leaseOf(ctx), b.catalog.snapshot()[id].Manifest); !errors.Is(err, errHeldDocuments) {
+		t.Errorf("got %v, want %v", err, errHeldDocuments)
+	}
+}
+
+func TestErrorsAboutDocumentsAreShort(t *testing.T) {
+	long, digest := strings.Repeat("x", 1<<20), digestOf(nil)
+	for _, tt := range []struct{ name, os, created, layer string }{
+		{"a digest", "linux", "2020-01-01T00:00:00Z", long},
+		{"a time", "linux", long, digest},
+		{"an operating system", long, "2020-01-01T00:00:00Z", digest},
+	} {
+		config := fmt.Appendf(nil, `{"os":%q,"created":%q,"rootfs":{"diff_ids":[%q]}}`, tt.os, tt.created, tt.layer)
+		raw := fmt.Appendf(nil, `{"config":{"digest":%q},"layers":[{"digest":%q}]}`, digestOf(config), tt.layer)
+		if _, err := newBundle(raw, config, "linux", ""); err == nil || len(err.Error()) > 1000 {
+			t.Errorf("%s of 1 MiB: got %.1100v, want a short error", tt.name, err)
+		}
+	}
+}
+
+func TestFurtherNamesCountForTheirNamespace(t *testing.T) {
+	b := newBench(t)
+	b.catalog.cfg.MaxIndex = 32 << 10
+	pull := func(namespace, name string, spec testimage.Spec) error {
+		b.push(t, name, spec)
+		_, err := b.Pull(WithOwner(t.Context(), namespace), b.host+"/"+name)
+		return err
+	}
+	must(0, pull("shop", "base:1", two()))(t)
+	name := func(i int) string { return fmt.Sprint(strings.Repeat("a", 200), i, ":1") }
+	var refusal error
+	for i := 0; i < 100 && refusal == nil; i++ {
+		refusal = pull("greedy", name(i), two())
+	}
+	if refusal == nil || !strings.Contains(refusal.Error(), "index is full") {
+		t.Errorf("100 names for the image of another namespace: got %v, want an error about the index", refusal)
+	}
+	if err := pull("greedy", name(0), two()); err != nil {
+		t.Errorf("a name that the image has: %v", err)
+	}
+	other := two()
+	other.Cmd = []string{"other"}
+	if err := pull("shop", "other:1", other); err != nil {
+		t.Errorf("a further image of the image's owner: %v", err)
 	}
 }
 

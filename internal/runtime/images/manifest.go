@@ -36,6 +36,7 @@ const (
 	maxRecord   = 64 << 10 // bytes that the index holds of an image's documents
 	// maxMediaType limits a layer's type, which the layer passes on to the records of other images.
 	maxMediaType = 128
+	maxLayerSize = 1 << 50 // keeps the sum of the sizes from overflowing
 	maxLayers    = 127
 	maxVolumes   = 127 // each is a mount
 	maxIndexes   = 3   // one inside the other
@@ -46,7 +47,10 @@ func parseDocument(raw []byte, into any) error {
 	if bytes.Count(raw, []byte{','}) > maxCommas {
 		return fmt.Errorf("the document has more than %d fields and list elements", maxCommas)
 	}
-	return json.Unmarshal(raw, into)
+	if err := json.Unmarshal(raw, into); err != nil {
+		return fmt.Errorf("%.300s", err.Error()) // the error can quote a whole value
+	}
+	return nil
 }
 
 // descriptor identifies a blob.
@@ -188,7 +192,7 @@ func newBundle(manifestRaw, configRaw []byte, wantOS, wantArch string) (*bundle,
 	}
 	b.mediaType = cmp.Or(b.manifest.MediaType, typeManifest)
 	if got := digestOf(configRaw); got != b.manifest.Config.Digest {
-		return nil, fmt.Errorf("config has digest %s, but the manifest names %s", got, b.manifest.Config.Digest)
+		return nil, fmt.Errorf("config has digest %s, but the manifest names %.100s", got, b.manifest.Config.Digest)
 	}
 	if err := parseDocument(configRaw, &b.config); err != nil {
 		return nil, fmt.Errorf("parse config: %w", err)
@@ -219,7 +223,7 @@ func (b *bundle) check(wantOS, wantArch string) error {
 	}
 	for i, l := range layers {
 		if !validDigest(l.Digest) || !validDigest(diffs[i]) {
-			return fmt.Errorf("layer %d: digest %q or diff ID %q is not a sha256 digest", i, l.Digest, diffs[i])
+			return fmt.Errorf("layer %d: digest %.100q or diff ID %.100q is not a sha256 digest", i, l.Digest, diffs[i])
 		}
 		if strings.HasSuffix(l.MediaType, "+encrypted") {
 			return fmt.Errorf("layer %d is encrypted, which is not supported", i)
@@ -227,7 +231,7 @@ func (b *bundle) check(wantOS, wantArch string) error {
 		if len(l.MediaType) > maxMediaType {
 			return fmt.Errorf("layer %d: the media type has more than %d bytes", i, maxMediaType)
 		}
-		if l.Size < 0 {
+		if l.Size < 0 || l.Size > maxLayerSize {
 			return fmt.Errorf("layer %d: size %d", i, l.Size)
 		}
 	}

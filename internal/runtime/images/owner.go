@@ -1,15 +1,19 @@
 package images
 
 import (
+	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"sync"
 )
 
-// maxHeldDocuments limits the bytes of the manifests and configs that the pulls of one owner hold together. A registry can send large
-// documents, and then stall. An ordinary pull holds some kilobytes.
-const maxHeldDocuments = 4 * maxDocument
+const (
+	// maxHeldDocuments limits the bytes of the manifests, configs and tokens that the pulls of one owner hold together. A registry can
+	// send large documents, and then stall. An ordinary pull holds about 100 KiB.
+	maxHeldDocuments = 4 * maxDocument
+	// commaCost is the memory of a decoded list element, which needs only three bytes of JSON.
+	commaCost = 128
+)
 
 var errHeldDocuments = fmt.Errorf("the namespace's pulls in progress hold %d MiB of manifests and configs", maxHeldDocuments>>20)
 
@@ -29,7 +33,7 @@ func ownerOf(ctx context.Context) string {
 	return owner
 }
 
-// heldDocuments counts the documents that pulls have read from registries. Its zero value is ready.
+// heldDocuments counts the documents that pulls have read from registries, peers and the disk. Its zero value is ready.
 type heldDocuments struct {
 	mu    sync.Mutex
 	bytes map[string]int // by owner
@@ -75,13 +79,19 @@ func (l *documentLease) release() {
 	}
 }
 
-// counted returns a reader that adds its bytes to the lease of ctx, if there is a lease.
-func counted(ctx context.Context, r io.Reader) io.Reader {
-	if l, ok := ctx.Value(leaseKey{}).(*documentLease); ok {
-		return io.TeeReader(r, l)
-	}
-	return r
+// leaseOf returns the lease of a pull's context, or nil for another context.
+func leaseOf(ctx context.Context) *documentLease {
+	l, _ := ctx.Value(leaseKey{}).(*documentLease)
+	return l
 }
 
-// Write implements io.Writer for counted.
-func (l *documentLease) Write(p []byte) (int, error) { return len(p), l.add(len(p)) }
+// Write implements io.Writer. It counts a part of a document. A nil lease has no limit.
+func (l *documentLease) Write(p []byte) (int, error) {
+	if l == nil {
+		return len(p), nil
+	}
+	if err := l.add(len(p) + commaCost*bytes.Count(p, []byte{','})); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}

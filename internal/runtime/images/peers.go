@@ -146,11 +146,15 @@ func (w *swarm) fetchFrom(ctx context.Context, out io.Writer, node, digest strin
 
 // document returns a verified index, manifest or config, from this node if possible.
 func (w *swarm) document(ctx context.Context, digest string) ([]byte, error) {
-	if raw, err := w.disk.readDocument(digest); err == nil {
+	lease := leaseOf(ctx)
+	if raw, err := w.disk.readLeased(lease, digest); err == nil {
 		return raw, nil
 	}
 	var raw bytes.Buffer
-	err := w.fetch(ctx, digest, maxDocument, func() (io.Writer, error) { raw.Reset(); return &raw, nil })
+	err := w.fetch(ctx, digest, maxDocument, func() (io.Writer, error) {
+		raw.Reset()
+		return io.MultiWriter(lease, &raw), nil
+	})
 	return raw.Bytes(), err
 }
 

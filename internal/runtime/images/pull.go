@@ -206,7 +206,7 @@ func (p *puller) unchanged(ctx context.Context, job pullJob, repo *repository) (
 	if err != nil || !slices.Contains(r.Digests, job.name.Name()+"@"+digest) {
 		return nil, err
 	}
-	b, err := p.disk.readBundle(r.Manifest)
+	b, err := p.disk.readBundle(leaseOf(ctx), r.Manifest)
 	if err != nil {
 		return nil, nil // the registry's documents replace the damaged ones
 	}

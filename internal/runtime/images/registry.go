@@ -268,7 +268,7 @@ func (r *repository) read(ctx context.Context, q request) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		doc, err := io.ReadAll(io.LimitReader(counted(ctx, body), maxDocument+1))
+		doc, err := io.ReadAll(io.LimitReader(io.TeeReader(body, leaseOf(ctx)), maxDocument+1))
 		body.Close()
 		switch {
 		case len(doc) > maxDocument:

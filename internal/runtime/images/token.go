@@ -153,7 +153,7 @@ func (s *tokenService) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, s.err
 	}
 	defer resp.Body.Close()
-	tokens, err := onlyTokens(io.LimitReader(resp.Body, maxTokenResponse))
+	tokens, err := onlyTokens(io.LimitReader(io.TeeReader(resp.Body, leaseOf(req.Context())), maxTokenResponse))
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ func (p *puller) verify(ctx context.Context, id string, logins []Auth) (damaged 
 	}
 	defer func() {
 		release()
-		if b, err := p.disk.readBundle(r.Manifest); err == nil {
+		if b, err := p.disk.readBundle(nil, r.Manifest); err == nil {
 			p.collector.dropPacked(ctx, b)
 		}
 	}()
@@ -66,7 +66,7 @@ func (p *puller) repair(ctx context.Context, r *record, logins []Auth) error {
 
 // inspectImage reads all documents and layers of an image, and marks the damaged layers; see inspect.
 func (d *disk) inspectImage(ctx context.Context, r *record) (damaged bool, _ error) {
-	_, err := d.readBundle(r.Manifest)
+	_, err := d.readBundle(nil, r.Manifest)
 	damaged = err != nil
 	for _, l := range r.Layers {
 		unlock, err := d.locks.Lock(ctx, d.layerDir(l.Chain))
