@@ -13,8 +13,11 @@ import (
 // and need quadratic time to join these errors: 16 KiB of text would allocate gigabytes.
 const maxUnchecked = 16
 
-// maxRequirements limits the requirements of a selector in a query. A requirement of two bytes takes about a kilobyte when it is parsed.
-const maxRequirements = 100
+// Limits for the requirements of a selector. A requirement of two bytes takes about a kilobyte when it is parsed.
+const (
+	maxRequirements       = 100    // in a query
+	maxStoredRequirements = 10_000 // in an object, such as the status of a custom resource
+)
 
 // whiteSpace is what labels.Parse skips. Any other white space is part of a value, and makes it invalid.
 const whiteSpace = " \t\r\n"
@@ -29,6 +32,9 @@ func ParseQuery(text string) (labels.Selector, error) {
 
 // Parse is labels.Parse for text that a client has chosen.
 func Parse(text string) (labels.Selector, error) {
+	if countRequirements(text) > maxStoredRequirements {
+		return nil, fmt.Errorf("a label selector may have %d requirements", maxStoredRequirements)
+	}
 	_, lists, _ := strings.Cut(text, "(")
 	for part := range strings.SplitSeq(lists, "(") {
 		list, _, _ := strings.Cut(part, ")")

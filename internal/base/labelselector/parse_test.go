@@ -17,3 +17,11 @@ func TestRequirementsAreLimited(t *testing.T) {
 		}
 	}
 }
+
+func TestStoredRequirementsAreLimited(t *testing.T) {
+	for _, count := range []int{maxStoredRequirements, maxStoredRequirements + 1} {
+		if _, err := Parse(strings.Repeat("a,", count-1) + "a"); (err == nil) != (count == maxStoredRequirements) {
+			t.Errorf("%d requirements: %v", count, err)
+		}
+	}
+}
