@@ -38,14 +38,15 @@ type flight struct {
 // pullFunc does the work of a flight.
 type pullFunc func(context.Context, *flight) (Image, error)
 
-// join returns the flight for name and creds, and starts it with pull if necessary. The caller must call
+// join returns the flight for name, creds and the owner in ctx, and starts it with pull if necessary. The caller must call
 // leave.
 func (s *flights) join(ctx context.Context, name Reference, creds []Auth, pull pullFunc) (*flight, error) {
 	secret, err := json.Marshal(creds)
 	if err != nil {
 		return nil, err
 	}
-	key := fmt.Sprintf("%s %x", name, sha256.Sum256(secret))
+	// An owner whose share is full must not fail the pulls of other owners. Their flights still fetch each layer only once.
+	key := fmt.Sprintf("%s %x %s", name, sha256.Sum256(secret), ownerOf(ctx))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {

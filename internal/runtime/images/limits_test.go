@@ -3,6 +3,7 @@ package images
 import (
 	"archive/tar"
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -77,6 +78,20 @@ func TestDocumentsOfPullsInProgressAreLimited(t *testing.T) {
 	must(b.Pull(greedy, b.host+"/app:1"))(t)
 	if len(b.puller.documents.bytes) > 0 {
 		t.Errorf("after all pulls, these bytes are held: %v", b.puller.documents.bytes)
+	}
+}
+
+func TestOwnersShareNoFlight(t *testing.T) {
+	var all flights
+	defer all.close()
+	name := must(ParseReference("app:1"))(t)
+	stall := func(ctx context.Context, _ *flight) (Image, error) {
+		<-ctx.Done()
+		return Image{}, ctx.Err()
+	}
+	join := func(owner string) *flight { return must(all.join(WithOwner(t.Context(), owner), name, nil, stall))(t) }
+	if first := join("greedy"); join("shop") == first || join("greedy") != first {
+		t.Error("want one flight for each owner")
 	}
 }
 

@@ -147,8 +147,8 @@ func (w *swarm) fetchFrom(ctx context.Context, out io.Writer, node, digest strin
 // document returns a verified index, manifest or config, from this node if possible.
 func (w *swarm) document(ctx context.Context, digest string) ([]byte, error) {
 	lease := leaseOf(ctx)
-	if raw, err := w.disk.readLeased(lease, digest); err == nil {
-		return raw, nil
+	if raw, err := w.disk.readLeased(lease, digest); err == nil || errors.Is(err, errHeldDocuments) {
+		return raw, err
 	}
 	var raw bytes.Buffer
 	err := w.fetch(ctx, digest, maxDocument, func() (io.Writer, error) {

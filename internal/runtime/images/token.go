@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -154,6 +155,9 @@ func (s *tokenService) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	defer resp.Body.Close()
 	tokens, err := onlyTokens(io.LimitReader(io.TeeReader(resp.Body, leaseOf(req.Context())), maxTokenResponse))
+	if errors.Is(err, errHeldDocuments) {
+		s.err = err
+	}
 	if err != nil {
 		return nil, err
 	}
