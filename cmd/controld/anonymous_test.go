@@ -236,6 +236,14 @@ func TestOnlyUsersWithARoleExceedTheBudget(t *testing.T) {
 	}
 }
 
+// incompressible returns values of 3,000 bytes that displace each other from HPACK's table.
+func incompressible(count int) (values []string) {
+	for i := range count {
+		values = append(values, fmt.Sprintf("%03000d", i))
+	}
+	return values
+}
+
 // floodOneConnection returns an error if the server closes the connection.
 func floodOneConnection(t *testing.T, url, token string, config *tls.Config) error {
 	t.Helper()
@@ -245,7 +253,7 @@ func floodOneConnection(t *testing.T, url, token string, config *tls.Config) err
 	}
 	request.Header.Set("Content-Type", "application/grpc")
 	request.Header.Set("Authorization", "Bearer "+token)
-	request.Header["Padding"] = slices.Repeat([]string{strings.Repeat("a", 3000)}, 80)
+	request.Header["Padding"] = incompressible(5)
 	transport := &http.Transport{TLSClientConfig: config.Clone(), ForceAttemptHTTP2: true}
 	conn, err := transport.NewClientConn(t.Context(), "https", request.Host)
 	if err != nil {
@@ -257,7 +265,7 @@ func floodOneConnection(t *testing.T, url, token string, config *tls.Config) err
 		next := request.Clone(t.Context())
 		next.Body = io.NopCloser(strings.NewReader(emptyMessage))
 		response, err := conn.RoundTrip(next)
-		if err != nil && i < 100 {
+		if err != nil && i < 20 {
 			t.Fatalf("request %d to %s is within the budget: %v", i, url, err)
 		}
 		if err != nil {
@@ -295,7 +303,7 @@ func TestUnreadRefusalsAreLimited(t *testing.T) {
 		t.Fatal(err)
 	}
 	request.Header.Set("Te", "invalid")
-	request.Header["Cookie"] = slices.Repeat([]string{strings.Repeat("a", 3500)}, 70)
+	request.Header["Cookie"] = incompressible(80)
 	transport := &http.Transport{
 		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true},
 		ForceAttemptHTTP2: true,

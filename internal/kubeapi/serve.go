@@ -35,7 +35,6 @@ func (s *Server) Run(ctx context.Context, ln net.Listener, t *tls.Config) error 
 	// With HTTP/2, a client sends all its requests over one connection.
 	srv.HTTP2 = &http.HTTP2Config{
 		MaxConcurrentStreams: 1000,
-		MaxReadFrameSize:     connbudget.MaxFrameSize, // the server allocates a frame's buffer before its bytes arrive
 		SendPingTimeout:      30 * time.Second,
 		PingTimeout:          15 * time.Second,
 	}
@@ -76,7 +75,6 @@ func (s *Server) server(ctx context.Context) *http.Server {
 	limit := s.cfg.Limits.Time + headerWait
 	return &http.Server{
 		Handler:           s,
-		MaxHeaderBytes:    connbudget.MaxHeaderBytes,
 		ReadHeaderTimeout: headerWait,
 		ReadTimeout:       limit,
 		WriteTimeout:      limit,

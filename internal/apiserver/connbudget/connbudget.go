@@ -32,11 +32,11 @@ const (
 	denseCost            = 16
 )
 
-// After retireAfter requests, an untrusted connection is closed as soon as it is idle for retirePause. A monitor that uses one
-// connection for years thus reconnects between two checks, and does not exhaust the budget during a check.
+// An untrusted connection that costs more than one of retireShares of the budget is closed as soon as it is idle for retirePause. A
+// monitor that uses one connection for years thus reconnects between two checks, and does not exhaust the budget during a check.
 const (
-	retireAfter = 1000
-	retirePause = 500 * time.Millisecond
+	retireShares = 8
+	retirePause  = 500 * time.Millisecond
 )
 
 // Budget is the memory that the untrusted connections of its listeners share. When it is exhausted, a costly and old connection
@@ -92,8 +92,7 @@ func (b *Budget) Request(ctx context.Context, header map[string][]string) bool {
 	}
 	b.mu.Lock()
 	c.dense += denseBytesPerRequest
-	c.requests++
-	if c.requests == retireAfter+1 && !c.released.Load() {
+	if c.retirement == nil && c.cost > b.limit/retireShares && !c.released.Load() {
 		c.retirement = time.AfterFunc(retirePause, c.evict)
 	}
 	b.mu.Unlock()
@@ -163,7 +162,6 @@ type conn struct {
 	// These are guarded by budget.mu.
 	accepted, cost int64
 	dense          int // the bytes that will still cost denseCost
-	requests       int
 	retirement     *time.Timer
 }
 

@@ -109,9 +109,10 @@ func TestMonitorIsDisconnectedBetweenChecks(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		b := New(128 << 20)
 		monitor, user := connect(t, b, "192.0.2.1"), connect(t, b, "192.0.2.2")
-		for i := range retireAfter + 1 {
+		token := http.Header{"Authorization": {strings.Repeat("a", 128<<10)}}
+		for i := 0; b.connOf(monitor.ctx).retirement == nil; i++ {
 			time.Sleep(time.Second)
-			if !b.Request(monitor.ctx, nil) || !b.Request(user.ctx, nil) {
+			if !b.Request(monitor.ctx, token) || !b.Request(user.ctx, token) {
 				t.Fatalf("request %d was refused", i)
 			}
 		}
@@ -151,12 +152,14 @@ func TestGrowingHeap(t *testing.T) {
 func TestMemoryOfClosedConnectionsRaisesNoBaseline(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		b := New(128 << 20)
+		user := connect(t, b, "192.0.2.1")
+		user.send(denseBytes)
 		start := time.Now()
 		b.heap = func() int64 { return int64(max(0, 1<<30-time.Since(start).Seconds()*(2<<30))) }
 		b.reclaimed = make(chan struct{})
 		b.reclaim(0)
-		if b.baseline != 0 {
-			t.Errorf("the baseline has risen to %d MiB", b.baseline>>20)
+		if b.baseline != 0 || user.closed.Load() {
+			t.Errorf("the baseline is %d MiB, and the user's connection closed=%t; want 0 and false", b.baseline>>20, user.closed.Load())
 		}
 	})
 }

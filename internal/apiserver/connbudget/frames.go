@@ -3,7 +3,6 @@ package connbudget
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"runtime"
@@ -12,13 +11,11 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// The servers must have these limits too.
-const (
-	// MaxHeaderBytes bounds the headers of a request over HTTPS and gRPC. A token of an OpenID provider may take half of it.
-	MaxHeaderBytes = 256 << 10
-	// MaxFrameSize bounds an HTTP/2 frame. It is the default of RFC 9113.
-	MaxFrameSize = 16 << 10
-)
+// MaxHeaderBytes bounds the headers of a request over HTTPS and gRPC. A token of an OpenID provider may take half of it.
+const MaxHeaderBytes = 256 << 10
+
+// maxFrameSize is the default of RFC 9113, and gRPC's limit. A server allocates a frame's buffer before its bytes arrive.
+const maxFrameSize = 16 << 10
 
 // The names and values of an untrusted request's headers may take maxExpansion times their compressed size, plus twice HPACK's table.
 // Only a request that repeats a large header exceeds that.
@@ -27,14 +24,17 @@ const (
 	hpackTable   = 4 << 10
 )
 
-var errExpansion = errors.New("the request's compressed headers expand too much")
+var (
+	errExpansion = errors.New("the request's compressed headers expand too much")
+	errMalformed = errors.New("malformed HTTP/2 frame")
+)
 
 // inspector is the decrypted side of a connection. While the connection is untrusted, the inspector decodes each HTTP/2 frame before
 // the server gets the frame. A hundred bytes can stand for headers that cost net/http or gRPC 240 KiB and 10 ms, and both servers
 // refuse and hold some requests without calling a handler.
 type inspector struct {
 	net.Conn
-	charged *conn // nil after the inspection has ended
+	charged *conn // nil without a budget, for HTTP/1, and once the connection is trusted
 	// framer is nil until the preface has arrived. It copies the bytes that it reads to inspected.
 	framer    *http2.Framer
 	inspected bytes.Buffer
@@ -89,7 +89,7 @@ func (c *inspector) inspectPreface() error {
 		return nil
 	}
 	c.framer = http2.NewFramer(io.Discard, io.TeeReader(c.Conn, &c.inspected))
-	c.framer.SetMaxReadFrameSize(MaxFrameSize)
+	c.framer.SetMaxReadFrameSize(maxFrameSize)
 	c.framer.ReadMetaHeaders = hpack.NewDecoder(hpackTable, nil)
 	c.framer.MaxHeaderListSize = 2 * MaxHeaderBytes // the servers enforce the limit, and tell the client
 	_, err := io.CopyN(&c.inspected, c.Conn, int64(len(http2.ClientPreface)-len(method)))
@@ -101,22 +101,25 @@ func (c *inspector) inspectFrame() error {
 	// and the goroutines that free the memory of closed connections.
 	runtime.Gosched()
 	frame, err := c.framer.ReadFrame()
-	if malformed, ok := errors.AsType[http2.StreamError](err); ok {
-		return fmt.Errorf("malformed frame: %v", malformed.Cause) //nolint:errorlint // a server would end only the stream
-	} else if err != nil {
+	_, isMalformed := errors.AsType[http2.StreamError](err)
+	switch {
+	case err != nil && !isMalformed:
 		return err
+	case c.charged.isTrusted(): // the client has gained trust during the wait for this frame
+		return nil
+	case isMalformed: // the framer does not tell the size of malformed headers
+		return errMalformed
 	}
 	headers, ok := frame.(*http2.MetaHeadersFrame)
 	if !ok {
 		return nil
 	}
-	text, size := 0, 0
+	var text, size int
 	for _, field := range headers.Fields {
 		text += len(field.Name) + len(field.Value)
 		size += int(field.Size())
 	}
-	isExpanded := text > maxExpansion*c.inspected.Len()+2*hpackTable
-	if isExpanded && !c.charged.isTrusted() { // the client may have gained trust during the wait for this frame
+	if text > maxExpansion*c.inspected.Len()+2*hpackTable {
 		return errExpansion
 	}
 	c.charged.charge(size*denseCost, 0) // net/http makes a map of the header Trailer, and gRPC quotes and escapes a wrong value

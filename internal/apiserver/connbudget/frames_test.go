@@ -27,11 +27,11 @@ func TestHeadersAreInspected(t *testing.T) {
 	refused := []hpack.HeaderField{cookie, {Name: "te", Value: "gzip"}}
 	h2 := []string{"h2"}
 	for _, tt := range []struct {
-		name     string
-		serve    func(*testing.T, *Budget) (string, *tls.Config)
-		alpn     []string
-		requests [][]hpack.HeaderField
-		isServed bool
+		name      string
+		serve     func(*testing.T, *Budget) (string, *tls.Config)
+		alpn      []string
+		requests  [][]hpack.HeaderField
+		staysOpen bool
 	}{
 		{"a large token", serveHTTPS, h2, [][]hpack.HeaderField{{token}}, true},
 		{"many groups", serveHTTPS, h2, [][]hpack.HeaderField{groups}, true},
@@ -51,8 +51,8 @@ func TestHeadersAreInspected(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if isServed := exchange(c, tt.requests); isServed != tt.isServed {
-			t.Errorf("%s: served=%t, want %t", tt.name, isServed, tt.isServed)
+		if staysOpen := exchange(c, tt.requests); staysOpen != tt.staysOpen {
+			t.Errorf("%s: open=%t, want %t", tt.name, staysOpen, tt.staysOpen)
 		}
 		c.Close()
 	}
@@ -98,9 +98,9 @@ func exchange(c net.Conn, requests [][]hpack.HeaderField) bool {
 			encoder.WriteField(field)
 		}
 		stream := uint32(2*i + 1)
-		framer.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: block.Next(MaxFrameSize), EndStream: true})
+		framer.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: block.Next(maxFrameSize), EndStream: true})
 		for block.Len() > 0 {
-			framer.WriteContinuation(stream, false, block.Next(MaxFrameSize))
+			framer.WriteContinuation(stream, false, block.Next(maxFrameSize))
 		}
 		framer.WriteContinuation(stream, true, nil)
 		if !awaitResponse(framer) {
@@ -110,15 +110,21 @@ func exchange(c net.Conn, requests [][]hpack.HeaderField) bool {
 	return true
 }
 
-// awaitResponse reads frames, and reports whether a response begins before the connection ends.
+// awaitResponse reads frames, and reports whether the server responds or resets a stream before the connection ends.
 func awaitResponse(framer *http2.Framer) bool {
 	for {
 		frame, err := framer.ReadFrame()
 		if err != nil {
 			return false
 		}
-		if frame.Header().Type == http2.FrameHeaders {
+		if frame.Header().Type == http2.FrameHeaders || isRefusal(frame) {
 			return true
 		}
 	}
+}
+
+// isRefusal ignores the reset with which gRPC follows a response.
+func isRefusal(frame http2.Frame) bool {
+	reset, ok := frame.(*http2.RSTStreamFrame)
+	return ok && reset.ErrCode != http2.ErrCodeNo
 }

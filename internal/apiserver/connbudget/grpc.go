@@ -22,6 +22,11 @@ type inspectedTLS struct {
 	credentials.TransportCredentials
 }
 
+// Clone implements credentials.TransportCredentials.
+func (t inspectedTLS) Clone() credentials.TransportCredentials {
+	return inspectedTLS{t.TransportCredentials.Clone()}
+}
+
 // ServerHandshake implements credentials.TransportCredentials.
 func (t inspectedTLS) ServerHandshake(socket net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	secure, info, err := t.TransportCredentials.ServerHandshake(socket)

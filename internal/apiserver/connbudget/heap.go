@@ -54,8 +54,11 @@ func (b *Budget) reclaim(used int64) {
 			b.mu.Unlock()
 			return
 		}
-		used = max(used/4, spared)
-		victims := b.shrinkLocked(used)
+		var victims []*conn
+		if used > spared {
+			used = max(used/4, spared)
+			victims = b.shrinkLocked(used)
+		}
 		b.mu.Unlock()
 		for _, victim := range victims {
 			victim.evict()

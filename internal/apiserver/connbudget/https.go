@@ -13,10 +13,13 @@ import (
 
 // ServeTLS is like srv.ServeTLS, but inspects the untrusted connections of l. net/http alone shows nobody the decrypted bytes.
 //
-// ServeTLS replaces the Protocols, ConnContext and Handler of srv. The fields TLSConfig and ErrorLog must be set.
+// ServeTLS sets the protocols, the ConnContext and the limits for headers and frames of srv, and wraps its Handler. The fields
+// TLSConfig, HTTP2 and ErrorLog must be set.
 func ServeTLS(srv *http.Server, l net.Listener) error {
 	config := srv.TLSConfig.Clone()
 	config.NextProtos = []string{"h2", "http/1.1"}
+	srv.MaxHeaderBytes = MaxHeaderBytes
+	srv.HTTP2.MaxReadFrameSize = maxFrameSize
 	srv.Protocols = new(http.Protocols)
 	srv.Protocols.SetHTTP1(true)
 	srv.Protocols.SetUnencryptedHTTP2(true)

@@ -29,9 +29,9 @@ func serveHTTPS(t *testing.T, b *Budget) (address string, clientTLS *tls.Config)
 	t.Helper()
 	l, serverTLS, clientTLS := listen(t, b)
 	srv := &http.Server{
-		TLSConfig:      serverTLS,
-		MaxHeaderBytes: MaxHeaderBytes,
-		ErrorLog:       log.New(io.Discard, "", 0),
+		TLSConfig: serverTLS,
+		HTTP2:     new(http.HTTP2Config),
+		ErrorLog:  log.New(io.Discard, "", 0),
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			b.Trust(r.Context(), func() bool { return r.Header.Get("Authorization") != "" })
 			fmt.Fprintf(w, "%s TLS=%t charged=%t", r.Proto, r.TLS.HandshakeComplete, b.connOf(r.Context()) != nil)
