@@ -8,6 +8,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -42,14 +43,21 @@ func capacityOf(s *store.Snapshot, r *api.Record) (capacity, error) {
 	if err != nil {
 		return capacity{}, err
 	}
+	return capacityOfNode(n), nil
+}
+
+func capacityOfNode(n *corev1.Node) capacity {
+	if placement.Shunned(n) { // the reports of a distrusted node must not steer the traffic of other nodes
+		return capacity{}
+	}
 	cpu := min(n.Status.Allocatable.Cpu().MilliValue(), maxCPU)
 	ready := func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 	}
 	if cpu <= 0 || !slices.ContainsFunc(n.Status.Conditions, ready) {
-		return capacity{}, nil
+		return capacity{}
 	}
-	return capacity{n.Labels[corev1.LabelTopologyZone], cpu}, nil
+	return capacity{n.Labels[corev1.LabelTopologyZone], cpu}
 }
 
 // ofCapacity returns the balanced Services if a node's capacity has changed.

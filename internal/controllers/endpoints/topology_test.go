@@ -3,7 +3,9 @@ package endpoints
 import (
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	apiresource "k8s.io/apimachinery/pkg/api/resource"
 )
 
 func TestBalance(t *testing.T) {
@@ -44,6 +46,18 @@ func TestBalance(t *testing.T) {
 		}
 		if got != c.want {
 			t.Errorf("%s with %v: %s, want %s", c.zones, c.cpu, got, c.want)
+		}
+	}
+}
+
+func TestDistrustedNodeHasNoCapacity(t *testing.T) {
+	for effect, want := range map[corev1.TaintEffect]int64{corev1.TaintEffectNoSchedule: 8000, corev1.TaintEffectNoExecute: 0} {
+		n := &corev1.Node{}
+		n.Spec.Taints = []corev1.Taint{{Key: "untrusted", Effect: effect}}
+		n.Status.Allocatable = corev1.ResourceList{corev1.ResourceCPU: apiresource.MustParse("8")}
+		n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
+		if got := capacityOfNode(n).cpu; got != want {
+			t.Errorf("with a %s taint, the node counts for %d millicores, want %d", effect, got, want)
 		}
 	}
 }

@@ -118,7 +118,9 @@ func (x nodeFit) largeEnough(n *corev1.Node) bool {
 // taintedNode returns the first node that is large enough for the pod, but has a manual taint that keeps the pod away, or nil.
 func (x nodeFit) taintedNode(candidates []*corev1.Node) *corev1.Node {
 	for _, n := range candidates {
-		if x.largeEnough(n) && manualTaint(n, x.pod) != nil {
+		// No remedy may lift a NoExecute taint, which is how an administrator distrusts a node. That node can also keep the pod off
+		// other nodes, with a zone of its own.
+		if x.largeEnough(n) && manualTaint(n, x.pod) != nil && !placement.Shunned(n) {
 			return n
 		}
 	}

@@ -120,6 +120,16 @@ func TestProblemThatAffectsOthersHasAShareApart(t *testing.T) {
 	}
 }
 
+func TestNoRemedyLiftsTheTaintOfADistrustedNode(t *testing.T) {
+	for _, effect := range []string{"NoSchedule", "NoExecute"} {
+		r := broken(t, cases()["pod kept off by a taint"], patchOf("{n1: {spec: {taints: [{key: untrusted, effect: "+effect+"}]}}}"))
+		problems := fmt.Sprint(r.Problems(Everything, "shop"))
+		if isLifted := strings.Contains(problems, "untrusted:"+effect+"-"); isLifted != (effect == "NoSchedule") {
+			t.Errorf("with the effect %s, the problems are %s", effect, problems)
+		}
+	}
+}
+
 // A node chooses the time in its condition, so it can have just become not ready for good.
 func TestQuietNodeSilencesNoProblemOfOthers(t *testing.T) {
 	const justNotReady = `spec: {taints: [{key: node.kubernetes.io/not-ready, effect: NoSchedule}]},
