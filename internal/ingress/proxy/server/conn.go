@@ -68,6 +68,7 @@ type conn struct {
 	received, sent frames
 
 	evicted chan struct{} // closed by evict
+	closed  atomic.Bool   // set when the socket is closed, for whatever reason
 
 	// Guarded by server.unfinished.mu.
 	dropped bool
@@ -82,7 +83,11 @@ type connKey struct{}
 // that only while it reads, so a request that waits for its backend would outlive an evicted connection.
 func connContext(ctx context.Context, c net.Conn) context.Context {
 	ctx, cancel := context.WithCancel(ctx)
-	connlimit.AfterClose(c.(*conn).socket, cancel)
+	client := c.(*conn)
+	connlimit.AfterClose(client.socket, func() {
+		client.closed.Store(true)
+		cancel()
+	})
 	return context.WithValue(ctx, connKey{}, c)
 }
 
@@ -120,6 +125,9 @@ func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 { // before net/http parses the bytes
 		c.server.awaitMemory(c.evicted)
+	}
+	if c.closed.Load() { // TLS may have buffered a thousand requests, which net/http would serve and no limit would count
+		return 0, net.ErrClosed
 	}
 	c.scanReceived(p[:n])
 	n = c.framing.scan(p[:n])

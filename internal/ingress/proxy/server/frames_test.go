@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"slices"
 	"testing"
+
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 )
 
 func TestUnreadResponsesAreLimited(t *testing.T) {
@@ -106,3 +108,32 @@ func TestResetRequestsCountUntilALaterRequestIsAnswered(t *testing.T) {
 		t.Errorf("%d streams count after the answer to a later request: %v", u.total, u.conns[c])
 	}
 }
+
+// After a failed write, net/http closes the connection but continues to read.
+func TestClosedConnectionYieldsNoBufferedRequests(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	client, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	socket, err := connlimit.Listener(l, 10).Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := &conn{Conn: buffered{socket}, socket: socket, server: new(Server)}
+	connContext(t.Context(), c)
+	socket.Close()
+	if n, err := c.Read(make([]byte, 100)); n != 0 || err == nil {
+		t.Errorf("Read = %d, %v; want an error", n, err)
+	}
+}
+
+// buffered is a connection whose reads succeed after Close.
+type buffered struct{ net.Conn }
+
+func (buffered) Read(p []byte) (int, error) { return copy(p, clientPreface), nil }
