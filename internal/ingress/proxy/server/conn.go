@@ -29,7 +29,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	s := l.server
 	c := &conn{Conn: socket, socket: socket, server: s}
 	if l.tls != nil {
-		secure := tls.Server(socket, l.tls) // the first Read makes the handshake
+		secure := tls.Server(c.belowTLS(), l.tls) // the first Read makes the handshake
 		c.Conn = secure
 		c.serverName = sync.OnceValue(func() string { return strings.ToLower(secure.ConnectionState().ServerName) })
 	}

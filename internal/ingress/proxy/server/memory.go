@@ -102,6 +102,30 @@ func (s *Server) watchHeap(ctx context.Context) {
 	}
 }
 
+// belowTLS returns the socket, whose reads pause like those of c. A handshake runs within one read of c, and a parsed ClientHello can
+// take ten times its size.
+func (c *conn) belowTLS() net.Conn { return pausingSocket{c.socket, c} }
+
+type pausingSocket struct {
+	net.Conn
+	owner *conn
+}
+
+// Read implements net.Conn.
+func (s pausingSocket) Read(p []byte) (int, error) {
+	n, err := s.Conn.Read(p)
+	if n > 0 {
+		s.owner.server.awaitMemory(s.owner.evicted)
+	}
+	if s.owner.isEvicted() {
+		return 0, net.ErrClosed
+	}
+	return n, err
+}
+
+// NetConn returns the socket, so that a tunnel can half-close it.
+func (s pausingSocket) NetConn() net.Conn { return s.Conn }
+
 // PauseWithClients returns a connection to a backend whose reads pause while the server frees memory. A response can take as much
 // memory as a request.
 func (s *Server) PauseWithClients(socket net.Conn) net.Conn {

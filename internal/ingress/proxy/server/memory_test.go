@@ -2,6 +2,7 @@ package server
 
 import (
 	"bufio"
+	"crypto/tls"
 	"fmt"
 	"log/slog"
 	"net"
@@ -223,6 +224,43 @@ func TestBackendPausesUntilMemoryIsFreeOrItsConnectionCloses(t *testing.T) {
 			synctest.Wait()
 			if !hasRead.Load() {
 				t.Errorf("the read still pauses; the connection is closed: %t", closes)
+			}
+		})
+	}
+}
+
+func TestHandshakePausesUntilMemoryIsFreeOrItsConnectionIsEvicted(t *testing.T) {
+	for _, evicts := range []bool{false, true} {
+		faketime.Test(t, func(t *testing.T) {
+			s := &Server{MaxHeap: 1}
+			socket, client := net.Pipe()
+			defer client.Close()
+			var hasParsed atomic.Bool
+			config := &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+				hasParsed.Store(true)
+				return nil, net.ErrClosed
+			}}
+			s.guard.size = func() int64 { return 0 }
+			c, err := (&listener{Listener: &single{conn: socket}, server: s, tls: config}).Accept()
+			if err != nil {
+				t.Fatal(err)
+			}
+			reclaimed := make(chan struct{})
+			s.guard.reclaimed.Store(&reclaimed)
+			go c.Read(make([]byte, 1))
+			go tls.Client(client, &tls.Config{ServerName: "x"}).Handshake()
+			synctest.Wait()
+			if hasParsed.Load() {
+				t.Error("the handshake did not pause")
+			}
+			if evicts {
+				c.(*conn).evict()
+			} else {
+				close(reclaimed)
+			}
+			synctest.Wait()
+			if hasParsed.Load() == evicts {
+				t.Errorf("evicted=%t: the ClientHello was parsed=%t", evicts, hasParsed.Load())
 			}
 		})
 	}

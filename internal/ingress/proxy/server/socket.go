@@ -100,7 +100,7 @@ func (k *Socket) serve(ctx context.Context, srv *http.Server, c *conn) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		connlimit.AfterClose(c.socket, cancel)
-		session := k.admit(ctx, c.socket)
+		session := k.admit(ctx, c.belowTLS())
 		if session == nil {
 			_ = c.Close() // admit may have closed it
 			return
