@@ -81,7 +81,8 @@ func (s *policySet) read(hasGateways bool) {
 		d := specOf(s.specs, obj)
 		p.refusal = cmp.Or(notUnderstood(gatewayv1.PolicyReasonInvalid, d.err), s.readValidation(p, d.spec.Validation))
 		for _, ref := range d.spec.TargetRefs {
-			if ref.Group == "" && ref.Kind == "Service" {
+			isCore := ref.Group == "" || ref.Group == "core" // ignoring the frequent misspelling would send plain text to the backend
+			if isCore && ref.Kind == "Service" {
 				s.addTarget(p, policyTarget{obj.Namespace, string(ref.Name), or(ref.SectionName, "")})
 			}
 		}

@@ -50,6 +50,16 @@ func TestTLSOfClientsAndBackends(t *testing.T) {
 	c.expectGateways(expectation{conditions: states{"BackendTLSPolicy a/all": ""}})
 }
 
+func TestPolicyForTheGroupCoreIsApplied(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.apply(edge("{name: l, port: 443, protocol: HTTP, "+fromAll+"}"), "HTTPRoute a/app: "+onEdge+", rules: [{"+toWeb+"}]",
+		`BackendTLSPolicy a/web: targetRefs: [{group: core, kind: Service, name: web}], validation: {hostname: web}`)
+	r := c.settle()
+	if got := outcomeOf(r.Config.Hosts[r.Attachments[0].HostKeys[0]].Routes[0]); got != "a/web:HTTPS" {
+		t.Errorf("the backend is %s, want a/web:HTTPS", got)
+	}
+}
+
 // grantForPolicies returns a ReferenceGrant that lets the BackendTLSPolicies of a namespace use a Secret of the namespace net.
 func grantForPolicies(namespace, secret string) string {
 	return "ReferenceGrant net/client: from: [{group: gateway.networking.k8s.io, kind: BackendTLSPolicy, namespace: " + namespace +
