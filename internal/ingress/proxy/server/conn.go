@@ -44,7 +44,9 @@ func (s *Server) track(c *conn) {
 	defer s.mu.Unlock()
 	if s.conns == nil {
 		s.conns = map[*conn]bool{}
+		s.turns = make(chan struct{}, maxTurns)
 	}
+	c.turn.turns = s.turns
 	s.conns[c] = true
 	s.accepted = time.Now()
 	if c.owner != nil {
@@ -66,6 +68,7 @@ type conn struct {
 	start          string // the first bytes, up to the length of clientPreface
 	http2          atomic.Bool
 	received, sent frames
+	turn           turn
 
 	evicted chan struct{} // closed by evict
 	closed  atomic.Bool   // set when the socket is closed, for whatever reason
@@ -114,6 +117,7 @@ var errAmbiguous = errors.New("the length of the request is ambiguous")
 
 // Read implements net.Conn.
 func (c *conn) Read(p []byte) (int, error) {
+	c.turn.end() // net/http reads the next frame after it has processed the last
 	if c.framing.state == refused {
 		return 0, errAmbiguous
 	}
@@ -126,10 +130,14 @@ func (c *conn) Read(p []byte) (int, error) {
 	if n > 0 { // before net/http parses the bytes
 		c.server.awaitMemory(c.evicted)
 	}
+	c.scanReceived(p[:n])
+	if n > 0 && c.received.hasEndedHeaders() {
+		c.awaitTurn()
+	}
 	if c.closed.Load() { // TLS may have buffered a thousand requests, which net/http would serve and no limit would count
+		c.turn.end()
 		return 0, net.ErrClosed
 	}
-	c.scanReceived(p[:n])
 	n = c.framing.scan(p[:n])
 	if n == 0 && c.framing.state == refused {
 		return 0, errAmbiguous
@@ -149,6 +157,7 @@ func (c *conn) Write(p []byte) (int, error) {
 
 // Close implements net.Conn.
 func (c *conn) Close() error {
+	c.turn.end()
 	err := c.Conn.Close()
 	c.server.unfinished.drop(c)
 	c.server.mu.Lock()

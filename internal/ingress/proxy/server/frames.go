@@ -13,13 +13,15 @@ const maxUnfinished = maxAllStreams + 2048
 
 // From RFC 9113.
 const (
-	clientPreface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-	frameData     = 0
-	frameHeaders  = 1
-	frameReset    = 3
-	flagEndStream = 1
-	codeProtocol  = 1
-	headerSize    = 9
+	clientPreface     = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+	frameData         = 0
+	frameHeaders      = 1
+	frameReset        = 3
+	frameGoAway       = 7
+	frameContinuation = 9
+	flagEndStream     = 1
+	codeProtocol      = 1
+	headerSize        = 9
 )
 
 // frames follows the HTTP/2 frames of one direction.
@@ -51,6 +53,12 @@ func (f *frames) wanted() int {
 		return min(len(f.header), headerSize+f.length())
 	}
 	return headerSize
+}
+
+// hasEndedHeaders reports whether the last byte has completed a frame with headers.
+func (f *frames) hasEndedHeaders() bool {
+	isComplete := f.filled == 0 && f.skip == 0
+	return isComplete && (f.header[3] == frameHeaders || f.header[3] == frameContinuation)
 }
 
 func (f *frames) length() int { return int(binary.BigEndian.Uint32(f.header[:]) >> 8) }
@@ -88,6 +96,9 @@ func (c *conn) scanSent(p []byte) {
 	c.sent.scan(p, func(kind, flags byte, stream uint32) {
 		if kind == frameHeaders {
 			c.server.unfinished.confirmResets(c, stream)
+		}
+		if kind == frameGoAway { // after an error, net/http stops reading
+			c.turn.end()
 		}
 		isLast := (kind == frameData || kind == frameHeaders) && flags&flagEndStream != 0
 		// After a protocol error, net/http may accept a request with the same number.

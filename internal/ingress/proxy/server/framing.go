@@ -16,7 +16,11 @@ type framing struct {
 	// Of the current request.
 	http10, chunked, hasLength bool
 	length                     uint64
+	announced                  int // the bytes of the headers Trailer
 }
+
+// maxAnnounced limits a request's headers Trailer, from which net/http makes a map of 25 times their size in one step.
+const maxAnnounced = 1 << 10
 
 type state int
 
@@ -101,6 +105,11 @@ func (f *framing) header(line []byte) state {
 			return refused
 		}
 		f.hasLength = true
+	case bytes.EqualFold(name, []byte("Trailer")):
+		f.announced += len(value)
+		if f.announced > maxAnnounced {
+			return refused
+		}
 	}
 	// A proxy in front of us may end such a request elsewhere, and the rest would be a smuggled request.
 	mustNotBeChunked := f.hasLength || f.http10

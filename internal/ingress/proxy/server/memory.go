@@ -74,11 +74,8 @@ func (s *Server) startReclaim() {
 // busy connections can keep watchHeap from running. A new connection pauses before it is tracked, so reclaim runs out of connections
 // in the end.
 func (s *Server) awaitMemory(closed <-chan struct{}) {
-	if s.MaxHeap == 0 {
+	if !s.checkPause() {
 		return
-	}
-	if s.guard.claimCheck() {
-		s.startReclaim()
 	}
 	if done := s.guard.reclaimed.Load(); done != nil {
 		select {
@@ -86,6 +83,17 @@ func (s *Server) awaitMemory(closed <-chan struct{}) {
 		case <-closed:
 		}
 	}
+}
+
+// checkPause starts reclaim if that is due, and reports whether reclaim runs.
+func (s *Server) checkPause() bool {
+	if s.MaxHeap == 0 {
+		return false
+	}
+	if s.guard.claimCheck() {
+		s.startReclaim()
+	}
+	return s.guard.reclaimed.Load() != nil
 }
 
 // watchHeap checks the heap after each collection, whatever has filled the heap, until ctx ends.

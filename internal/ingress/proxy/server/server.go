@@ -59,7 +59,8 @@ type Server struct {
 
 	mu       sync.Mutex
 	conns    map[*conn]bool
-	accepted time.Time // of the newest connection
+	turns    chan struct{} // see turn
+	accepted time.Time     // of the newest connection
 	sockets  map[*Socket]bool
 	start    func(*Socket) // set by Serve, and called with mu held
 	closed   bool          // no socket starts

@@ -26,6 +26,17 @@ func TestFramingDoesNotDependOnReads(t *testing.T) {
 	}
 }
 
+func TestAnnouncedTrailersAreLimited(t *testing.T) {
+	line := "Trailer: " + strings.Repeat("ab,", 200) + "\r\n"
+	for lines, want := range map[int]state{1: headerLine, 2: refused} {
+		var f framing
+		f.scan([]byte("PUT / HTTP/1.1\r\n" + strings.Repeat(line, lines)))
+		if f.state != want {
+			t.Errorf("%d lines of 600 bytes: state %d, want %d", lines, f.state, want)
+		}
+	}
+}
+
 func TestOneClientCannotTakeAllStreams(t *testing.T) {
 	var s Server
 	// open nests requests until one is refused. It calls then while they are open.
