@@ -24,10 +24,10 @@ const (
 	hpackTable   = 4 << 10
 )
 
-var (
-	errExpansion = errors.New("the request's compressed headers expand too much")
-	errMalformed = errors.New("malformed HTTP/2 frame")
-)
+// maxBlock ends the inspection of an endless header block. The servers enforce MaxHeaderBytes, and tell the client.
+const maxBlock = 2 * MaxHeaderBytes
+
+var errExpansion = errors.New("the request's headers are too large, or expand too much")
 
 // inspector is the decrypted side of a connection. While the connection is untrusted, the inspector decodes each HTTP/2 frame before
 // the server gets the frame. A hundred bytes can stand for headers that cost net/http or gRPC 240 KiB and 10 ms, and both servers
@@ -37,6 +37,7 @@ type inspector struct {
 	charged *conn // nil without a budget, for HTTP/1, and once the connection is trusted
 	// framer is nil until the preface has arrived. It copies the bytes that it reads to inspected.
 	framer    *http2.Framer
+	decoder   *hpack.Decoder
 	inspected bytes.Buffer
 }
 
@@ -69,6 +70,7 @@ func (c *inspector) inspectNext() error {
 	case c.charged.isTrusted():
 		c.charged = nil
 		c.framer = nil
+		c.decoder = nil
 		c.inspected = bytes.Buffer{}
 		return nil
 	case c.framer == nil:
@@ -90,8 +92,8 @@ func (c *inspector) inspectPreface() error {
 	}
 	c.framer = http2.NewFramer(io.Discard, io.TeeReader(c.Conn, &c.inspected))
 	c.framer.SetMaxReadFrameSize(maxFrameSize)
-	c.framer.ReadMetaHeaders = hpack.NewDecoder(hpackTable, nil)
-	c.framer.MaxHeaderListSize = 2 * MaxHeaderBytes // the servers enforce the limit, and tell the client
+	c.decoder = hpack.NewDecoder(hpackTable, nil)
+	c.decoder.SetMaxStringLength(maxBlock)
 	_, err := io.CopyN(&c.inspected, c.Conn, int64(len(http2.ClientPreface)-len(method)))
 	return err
 }
@@ -100,26 +102,12 @@ func (c *inspector) inspectFrame() error {
 	// The server's reader would otherwise keep the processor for a whole time slice. A flood of connections would then delay Raft,
 	// and the goroutines that free the memory of closed connections.
 	runtime.Gosched()
-	frame, err := c.framer.ReadFrame()
-	_, isMalformed := errors.AsType[http2.StreamError](err)
-	switch {
-	case err != nil && !isMalformed:
+	text, size, err := c.readHeaders()
+	if err != nil {
 		return err
-	case c.charged.isTrusted(): // the client has gained trust during the wait for this frame
-		return nil
-	case isMalformed: // the framer does not tell the size of malformed headers
-		return errMalformed
 	}
-	headers, ok := frame.(*http2.MetaHeadersFrame)
-	if !ok {
-		return nil
-	}
-	var text, size int
-	for _, field := range headers.Fields {
-		text += len(field.Name) + len(field.Value)
-		size += int(field.Size())
-	}
-	if text > maxExpansion*c.inspected.Len()+2*hpackTable {
+	isExpanded := text > maxExpansion*c.inspected.Len()+2*hpackTable
+	if isExpanded && !c.charged.isTrusted() { // the client may have gained trust during the wait for this frame
 		return errExpansion
 	}
 	c.charged.charge(size*denseCost, 0) // net/http makes a map of the header Trailer, and gRPC quotes and escapes a wrong value
@@ -127,4 +115,36 @@ func (c *inspector) inspectFrame() error {
 		return net.ErrClosed
 	}
 	return nil
+}
+
+// readHeaders reads a frame, and its continuations. It returns the bytes of the headers' names and values, and their size by RFC 7541.
+// Both are 0 for other frames. It retains no header, because the client may never send the last continuation.
+func (c *inspector) readHeaders() (text, size int, err error) {
+	c.decoder.SetEmitFunc(func(field hpack.HeaderField) {
+		text += len(field.Name) + len(field.Value)
+		size += int(field.Size())
+	})
+	for max(size, c.inspected.Len()) <= maxBlock {
+		frame, err := c.framer.ReadFrame()
+		if err != nil {
+			return 0, 0, err
+		}
+		part, ok := frame.(blockPart)
+		if !ok {
+			return 0, 0, nil
+		}
+		if _, err := c.decoder.Write(part.HeaderBlockFragment()); err != nil {
+			return 0, 0, err
+		}
+		if part.HeadersEnded() {
+			return text, size, c.decoder.Close()
+		}
+	}
+	return 0, 0, errExpansion
+}
+
+// blockPart is a frame with a part of a header block.
+type blockPart interface {
+	HeaderBlockFragment() []byte
+	HeadersEnded() bool
 }

@@ -39,7 +39,6 @@ func TestHeadersAreInspected(t *testing.T) {
 		{"a repeated cookie", serveHTTPS, h2, [][]hpack.HeaderField{cookies}, false},
 		{"a repeated cookie without ALPN", serveHTTPS, nil, [][]hpack.HeaderField{cookies}, false},
 		{"a repeated cookie of a trusted client", serveHTTPS, h2, [][]hpack.HeaderField{{token}, cookies, cookies}, true},
-		{"a malformed header", serveHTTPS, h2, [][]hpack.HeaderField{{{Name: "Upper", Value: "case"}}}, false},
 		{"requests that reach no handler", serveHTTPS, h2, slices.Repeat([][]hpack.HeaderField{refused}, 1000), false},
 		{"gRPC: a large token", serveGRPC, h2, [][]hpack.HeaderField{{token}}, true},
 		{"gRPC: a repeated cookie", serveGRPC, h2, [][]hpack.HeaderField{cookies}, false},
