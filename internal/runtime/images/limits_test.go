@@ -13,8 +13,11 @@ import (
 	"runtime"
 	"runtime/debug"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
@@ -79,6 +82,30 @@ func TestDocumentsOfPullsInProgressAreLimited(t *testing.T) {
 	if len(b.puller.documents.bytes) > 0 {
 		t.Errorf("after all pulls, these bytes are held: %v", b.puller.documents.bytes)
 	}
+}
+
+func TestPullsOfAnOwnerAreLimited(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		var slots pullSlots
+		var running atomic.Int64
+		end := make(chan struct{})
+		stall := func() (Image, error) {
+			running.Add(1)
+			<-end
+			return Image{}, nil
+		}
+		for range 2 * maxPulls {
+			go slots.run(WithOwner(t.Context(), "greedy"), stall)
+		}
+		go slots.run(WithOwner(t.Context(), "shop"), stall)
+		synctest.Wait()
+		atOnce := running.Load()
+		close(end)
+		synctest.Wait()
+		if atOnce != maxPulls+1 || running.Load() != 2*maxPulls+1 || len(slots.owners) > 0 {
+			t.Errorf("%d pulls ran at once and %d in all, and %d owners remain", atOnce, running.Load(), len(slots.owners))
+		}
+	})
 }
 
 func TestOwnersShareNoFlight(t *testing.T) {

@@ -23,6 +23,7 @@ type puller struct {
 	cluster   func() (map[string]Registry, []Auth) // see Store.FollowCluster; may be nil
 	flights   flights
 	documents heldDocuments
+	slots     pullSlots
 }
 
 // pull implements Store.Pull.
@@ -38,7 +39,7 @@ func (p *puller) pull(ctx context.Context, ref string, creds []Auth) (Image, err
 	f, err := p.flights.join(ctx, name, creds, func(ctx context.Context, f *flight) (Image, error) {
 		ctx, release := p.documents.lease(ctx)
 		defer release()
-		return p.run(ctx, f, name, creds)
+		return p.slots.run(ctx, func() (Image, error) { return p.run(ctx, f, name, creds) })
 	})
 	if err != nil {
 		return Image{}, err
