@@ -35,18 +35,25 @@ const maxSelectorEntries = 1000
 // each node and each group of pods.
 const maxPlacementEntries = 1000
 
+const serviceLabels = "metadata.labels"
+
 func entryLimit(path string) int {
 	switch path[strings.LastIndex(path, ".")+1:] {
-	case "containers", "initContainers", "ephemeralContainers", "volumes", "volumeMounts", "volumeClaimTemplates", "tolerations", "labels",
-		"metrics":
+	case "containers", "initContainers", "ephemeralContainers", "volumes", "volumeMounts", "volumeClaimTemplates", "tolerations", "metrics":
+		return maxCostlyEntries
+	}
+	if path == serviceLabels {
 		return maxCostlyEntries
 	}
 	return maxEntries
 }
 
-// checkLengths limits the lists and maps of pods, workloads, Services and autoscalers, and the selectors of the other namespaced
-// kinds. A stored field that is too long may stay, but not grow.
+// checkLengths limits the metadata of all kinds, the lists and maps of pods, workloads, Services and autoscalers, and the selectors of
+// the other namespaced kinds. A stored field that is too long may stay, but not grow.
 func checkLengths(r *admission.Request) error {
+	if err := checkMetadataLengths(r); err != nil {
+		return err
+	}
 	switch r.Object.(type) {
 	case *networkingv1.NetworkPolicy, *policyv1.PodDisruptionBudget, *corev1.PersistentVolumeClaim, *storagev1.CSIStorageCapacity:
 		return checkSelectorLengths(r)
@@ -60,6 +67,26 @@ func checkLengths(r *admission.Request) error {
 		return nil
 	}
 	return checkListLengths(r)
+}
+
+// checkMetadataLengths limits the entries that controllers hold when they decode all objects of a namespace. The controllers
+// themselves, whose service accounts are in kube-system, must always be able to add an entry.
+func checkMetadataLengths(r *admission.Request) error {
+	n := metadataEntries(r.Object)
+	if n <= maxEntries || n <= metadataEntries(r.Old) || strings.HasPrefix(r.User.Name, "system:serviceaccount:kube-system:") {
+		return nil
+	}
+	const format = "has %d labels, annotations, finalizers, owners and field managers in all, and the limit is %d; remove some"
+	return invalid(r, field.ErrorList{field.Forbidden(field.NewPath("metadata"), fmt.Sprintf(format, n, maxEntries))})
+}
+
+// metadataEntries returns 0 for nil.
+func metadataEntries(obj api.Object) int {
+	if obj == nil {
+		return 0
+	}
+	keys := len(obj.GetLabels()) + len(obj.GetAnnotations())
+	return keys + len(obj.GetFinalizers()) + len(obj.GetOwnerReferences()) + len(obj.GetManagedFields())
 }
 
 func checkListLengths(r *admission.Request) error {
@@ -116,13 +143,14 @@ func selectorEntries(obj api.Object) (total int) {
 func lengthsByPath(obj api.Object) map[string]int {
 	lengths := map[string]int{}
 	if svc, ok := obj.(*corev1.Service); ok { // every node gets the labels with each of the Service's EndpointSlices
-		lengths["metadata.labels"] = len(svc.Labels)
+		lengths[serviceLabels] = len(svc.Labels)
 	}
 	visitLengths(reflect.ValueOf(obj), nil, func(path []byte, n int) { lengths[string(path[1:])] += n })
 	return lengths
 }
 
-// visitLengths visits the lists and maps in v. It skips metadata and status, to which controllers must always be able to add.
+// visitLengths visits the lists and maps in v. It skips the object's own metadata, and the status, to which controllers must always
+// be able to add.
 func visitLengths(v reflect.Value, path []byte, visit func(path []byte, n int)) {
 	switch v.Kind() {
 	case reflect.Pointer:
@@ -139,9 +167,9 @@ func visitLengths(v reflect.Value, path []byte, visit func(path []byte, n int)) 
 			if !v.Field(i).CanInterface() || v.Field(i).IsZero() {
 				continue
 			}
-			switch name, _, _ := strings.Cut(v.Type().Field(i).Tag.Get("json"), ","); name {
-			case "metadata", "status":
-			case "": // embedded
+			switch name, _, _ := strings.Cut(v.Type().Field(i).Tag.Get("json"), ","); {
+			case name == "status", name == "metadata" && len(path) == 0:
+			case name == "": // embedded
 				visitLengths(v.Field(i), path, visit)
 			default:
 				visitLengths(v.Field(i), append(append(path, '.'), name...), visit)

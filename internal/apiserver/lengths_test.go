@@ -28,6 +28,11 @@ func TestLongListsAreRefused(t *testing.T) {
 	if !strings.Contains(fmt.Sprint(err), "metadata.labels: Forbidden") {
 		t.Errorf("a Service with 501 labels gives %v, want a refusal", err)
 	}
+	labels = strings.Trim(list(5001, "l%d: a"), "[]")
+	_, err = c.create("configmaps", "demo", "{metadata: {name: s, labels: {"+labels+"}}}")
+	if !strings.Contains(fmt.Sprint(err), "metadata: Forbidden: has 5001 labels") {
+		t.Errorf("a ConfigMap with 5,001 labels gives %.200v, want a refusal", err)
+	}
 	selector := func(n int) string {
 		return "{matchExpressions: [{key: a, operator: In, values: " + list(n-1, "v%d") + "}]}"
 	}
@@ -49,6 +54,8 @@ func TestLongListsAreRefused(t *testing.T) {
 			"spec.imagePullSecrets: Forbidden"},
 		{"a template", "jobs.batch", "template: {spec: {tolerations: " + list(501, "{key: k%d}") + "}}",
 			"spec.template.spec.tolerations: Forbidden"},
+		{"the labels of a template", "jobs.batch", "template: {metadata: {labels: {" + labels + "}}}",
+			"spec.template.metadata.labels: Forbidden"},
 		{"mounts", "pods", "containers: [{name: a, image: a, volumeMounts: " + list(501, "{name: v, mountPath: /%d}") + "}]",
 			"spec.containers[*].volumeMounts: Forbidden"},
 		{"placement at the limit", "pods", placed(500), ""},
