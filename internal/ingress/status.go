@@ -46,7 +46,8 @@ func serveStatus(ctx context.Context, l net.Listener, routes *feed.Feed, registr
 		}
 	})
 	server := &http.Server{
-		Handler: mux, MaxHeaderBytes: 16 << 10, ReadTimeout: 2 * statusTimeout, WriteTimeout: 2 * statusTimeout,
+		Handler: mux, MaxHeaderBytes: 4 << 10, ReadTimeout: 2 * statusTimeout, WriteTimeout: 2 * statusTimeout,
+		ConnContext: connlimit.UntilClosed,
 	}
 	defer context.AfterFunc(ctx, func() { server.Close() })()
 	if err := server.Serve(connlimit.Listener(l, maxStatusConnections)); !errors.Is(err, http.ErrServerClosed) {

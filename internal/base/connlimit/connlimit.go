@@ -2,6 +2,8 @@
 package connlimit
 
 import (
+	"context"
+	"crypto/tls"
 	"net"
 	"net/netip"
 	"sync"
@@ -54,6 +56,17 @@ type conn struct {
 // AfterClose arranges for f to be called when c, which must come from a listener of this package, is closed later.
 // f replaces the function of an earlier call.
 func AfterClose(c net.Conn, f func()) { c.(*conn).closed.Store(&f) }
+
+// UntilClosed is an http.Server's ConnContext that ends the requests of a connection that the limit has closed. net/http does not
+// notice that while a body is unread, so the requests would have no bound. c may be a TLS connection. UntilClosed calls AfterClose.
+func UntilClosed(ctx context.Context, c net.Conn) context.Context {
+	if secure, ok := c.(*tls.Conn); ok {
+		c = secure.NetConn()
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	AfterClose(c, cancel)
+	return ctx
+}
 
 // Accept implements net.Listener.
 func (l *listener) Accept() (net.Conn, error) {

@@ -89,7 +89,7 @@ func Run(ctx context.Context, cfg Config, ready func()) error {
 func serve(ctx context.Context, cfg Config, l net.Listener) error {
 	cfg.Reviewer = queuedReviewer{cfg.Reviewer, semaphore.NewWeighted(maxReviews)}
 	outside := listening{server(ctx, cfg, new(guard).allowed), tls.NewListener(connlimit.Listener(l, maxConns), cfg.TLS)}
-	outside.srv.ConnContext = untilClosed
+	outside.srv.ConnContext = connlimit.UntilClosed
 	if cfg.Inside == nil {
 		return outside.run(ctx)
 	}

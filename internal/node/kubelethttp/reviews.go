@@ -2,14 +2,10 @@ package kubelethttp
 
 import (
 	"context"
-	"crypto/tls"
-	"net"
 
 	"golang.org/x/sync/semaphore"
 	authenticationv1 "k8s.io/api/authentication/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
-
-	"github.com/wherry-project/wherry/internal/base/connlimit"
 )
 
 // maxReviews bounds the concurrent calls of the Reviewer. Anyone can cause them, and they take the API's slots in the node's name.
@@ -48,12 +44,4 @@ func (q queuedReviewer) ReviewAccess(
 	}
 	defer q.running.Release(1)
 	return q.next.ReviewAccess(ctx, r)
-}
-
-// untilClosed is an http.Server's ConnContext that ends the requests of a connection that the limit has closed. net/http does not
-// notice that while a body is unread, so the queue would have no bound.
-func untilClosed(ctx context.Context, c net.Conn) context.Context {
-	ctx, cancel := context.WithCancel(ctx)
-	connlimit.AfterClose(c.(*tls.Conn).NetConn(), cancel)
-	return ctx
 }
