@@ -156,7 +156,8 @@ func FuzzAnonymous(f *testing.F) {
 	})
 
 	const (
-		serverHello = "\x16\x03\x03"
+		serverHello        = "\x16\x03\x03"
+		internalErrorAlert = "\x00\x02\x02\x50"
 		// The preface of HTTP/2, empty settings, and the headers of GET http://a/.
 		http2 = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00" +
 			"\x00\x00\x06\x01\x05\x00\x00\x00\x01" + "\x82\x86\x84\x01\x01a"
@@ -183,10 +184,11 @@ func FuzzAnonymous(f *testing.F) {
 		{viaTLS, request("a.home.arpa", "/"), " 200 "},
 		{viaTLS, []byte(http2), "\x04\x00\x00\x00\x00\x00"},
 		{viaHandshake, clientHello("acme.test"), serverHello},
-		{viaHandshake, clientHello(strings.Repeat("A.", 30000) + "test"), serverHello},
-		{viaHandshake, clientHello("a.home.arpa", append(slices.Repeat([]string{"a"}, 30000), "h2")...), serverHello},
+		{viaHandshake, clientHello(strings.Repeat("A.", 7000) + "test"), serverHello},
+		{viaHandshake, clientHello("a.home.arpa", append(slices.Repeat([]string{"a"}, 63), "h2")...), serverHello},
+		{viaHandshake, clientHello("a.home.arpa", append(slices.Repeat([]string{"a"}, 7000), "h2")...), internalErrorAlert},
 		{viaStatus, request("a", "/metrics"), " 200 "},
-		{viaStatus, request("a", routing.AppliedPath+"?"+strings.Repeat("revision=1&", 1400)), " 200 "},
+		{viaStatus, request("a", routing.AppliedPath+"?"+strings.Repeat("revision=1&", 700)), " 200 "},
 		{viaDNSOverTCP, append([]byte{byte(len(deep) >> 8), byte(len(deep))}, deep...), "id\x84"},
 		{viaDNSOverUDP, deep, "id\x84"},
 	} {

@@ -122,7 +122,7 @@ func (p *Proxy) admit(ctx context.Context, c net.Conn, id portID) *server.Sessio
 	default:
 		return nil
 	}
-	return &server.Session{Conn: tls.Server(c, p.serverConfig(port, spec)), ServerName: name, Tag: port.validation}
+	return &server.Session{Conn: hello.Server(c, p.serverConfig(port, spec)), ServerName: name, Tag: port.validation}
 }
 
 // serverConfig returns the configuration with which a listener ends TLS. A nil listener stands for the Ingresses.
@@ -130,7 +130,7 @@ func (p *Proxy) serverConfig(port *port, l *routing.Listener) *tls.Config {
 	if config, ok := port.configs.Load(l); ok {
 		return config.(*tls.Config)
 	}
-	config := &tls.Config{GetCertificate: p.ingressCertificate}
+	config := &tls.Config{GetCertificate: p.ingressCertificate, GetConfigForClient: hello.Check}
 	if prefix := port.ClassPrefix; prefix != "" {
 		config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 			return p.certificates.ClassCertificate(prefix, hello)

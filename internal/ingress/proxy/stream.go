@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/ingress/proxy/hello"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/tunnel"
 	"github.com/wherry-project/wherry/internal/routing"
 )
@@ -65,7 +66,7 @@ func (s *stream) serve(ctx context.Context, c net.Conn) {
 
 func (s *stream) forward(ctx context.Context, c net.Conn) error {
 	if s.config != nil {
-		secure := tls.Server(c, s.config)
+		secure := hello.Server(c, s.config)
 		handshake, cancel := context.WithTimeout(ctx, s.proxy.wait.handshake)
 		defer cancel()
 		if err := secure.HandshakeContext(handshake); err != nil {

@@ -1,4 +1,5 @@
-// Package hello reads the server name from the start of a TLS connection, without consuming anything.
+// Package hello reads the server name from the start of a TLS connection, without consuming anything. It also limits the size of
+// handshakes.
 package hello
 
 import (

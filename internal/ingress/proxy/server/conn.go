@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/connlimit"
+	"github.com/wherry-project/wherry/internal/ingress/proxy/hello"
 )
 
 type listener struct {
@@ -29,7 +30,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	s := l.server
 	c := &conn{Conn: socket, socket: socket, server: s}
 	if l.tls != nil {
-		secure := tls.Server(c.belowTLS(), l.tls) // the first Read makes the handshake
+		secure := hello.Server(c.belowTLS(), l.tls) // the first Read makes the handshake
 		c.Conn = secure
 		c.serverName = sync.OnceValue(func() string { return strings.ToLower(secure.ConnectionState().ServerName) })
 	}
@@ -44,9 +45,9 @@ func (s *Server) track(c *conn) {
 	defer s.mu.Unlock()
 	if s.conns == nil {
 		s.conns = map[*conn]bool{}
-		s.turns = make(chan struct{}, maxTurns)
+		s.turns = newTurnQueues()
 	}
-	c.turn.turns = s.turns
+	c.turn.queue = s.turns.of(connlimit.ClientOf(c.socket.RemoteAddr()))
 	s.conns[c] = true
 	s.accepted = time.Now()
 	if c.owner != nil {
@@ -131,7 +132,7 @@ func (c *conn) Read(p []byte) (int, error) {
 		c.server.awaitMemory(c.evicted)
 	}
 	c.scanReceived(p[:n])
-	if n > 0 && c.received.hasEndedHeaders() {
+	if n > 0 && c.received.hasEndedLargeHeaders() {
 		c.awaitTurn()
 	}
 	if c.closed.Load() { // TLS may have buffered a thousand requests, which net/http would serve and no limit would count

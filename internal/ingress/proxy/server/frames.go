@@ -17,7 +17,6 @@ const (
 	frameData         = 0
 	frameHeaders      = 1
 	frameReset        = 3
-	frameGoAway       = 7
 	frameContinuation = 9
 	flagEndStream     = 1
 	codeProtocol      = 1
@@ -29,6 +28,7 @@ type frames struct {
 	header [headerSize + 4]byte // with the error code of a reset
 	filled int                  // bytes of header
 	skip   int                  // bytes before the next header
+	block  int                  // bytes of the block of headers to which the present frame belongs
 }
 
 // scan takes the next bytes, and calls found for each frame that begins in them.
@@ -41,6 +41,7 @@ func (f *frames) scan(p []byte, found func(kind, flags byte, stream uint32)) {
 		if f.filled == f.wanted() {
 			f.skip = headerSize + f.length() - f.filled
 			f.filled = 0
+			f.countBlock()
 			found(f.header[3], f.header[4], binary.BigEndian.Uint32(f.header[5:])&^(1<<31))
 		}
 	}
@@ -55,10 +56,21 @@ func (f *frames) wanted() int {
 	return headerSize
 }
 
-// hasEndedHeaders reports whether the last byte has completed a frame with headers.
-func (f *frames) hasEndedHeaders() bool {
-	isComplete := f.filled == 0 && f.skip == 0
-	return isComplete && (f.header[3] == frameHeaders || f.header[3] == frameContinuation)
+// hasEndedLargeHeaders reports whether the last byte has completed a frame of a large block of headers.
+func (f *frames) hasEndedLargeHeaders() bool {
+	return f.filled == 0 && f.skip == 0 && f.block >= largeBlock
+}
+
+// countBlock follows the size of a block of headers, after the header of a frame has been read.
+func (f *frames) countBlock() {
+	switch f.header[3] {
+	case frameHeaders:
+		f.block = f.length()
+	case frameContinuation:
+		f.block += f.length()
+	default:
+		f.block = 0
+	}
 }
 
 func (f *frames) length() int { return int(binary.BigEndian.Uint32(f.header[:]) >> 8) }
@@ -96,9 +108,6 @@ func (c *conn) scanSent(p []byte) {
 	c.sent.scan(p, func(kind, flags byte, stream uint32) {
 		if kind == frameHeaders {
 			c.server.unfinished.confirmResets(c, stream)
-		}
-		if kind == frameGoAway { // after an error, net/http stops reading
-			c.turn.end()
 		}
 		isLast := (kind == frameData || kind == frameHeaders) && flags&flagEndStream != 0
 		// After a protocol error, net/http may accept a request with the same number.

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/connlimit"
+	"github.com/wherry-project/wherry/internal/ingress/proxy/hello"
 )
 
 const (
@@ -59,8 +60,8 @@ type Server struct {
 
 	mu       sync.Mutex
 	conns    map[*conn]bool
-	turns    chan struct{} // see turn
-	accepted time.Time     // of the newest connection
+	turns    *turnQueues
+	accepted time.Time // of the newest connection
 	sockets  map[*Socket]bool
 	start    func(*Socket) // set by Serve, and called with mu held
 	closed   bool          // no socket starts
@@ -95,7 +96,11 @@ func (s *Server) Serve(ctx context.Context, logger *slog.Logger, ports ...Port) 
 		servers[i] = newHTTPServer(requests, logger, s.limit(port.Handler))
 		l := &listener{Listener: s.pool.Listener(port.Listener, maxConnections, maxAllConnections), server: s}
 		if port.GetCertificate != nil {
-			l.tls = &tls.Config{GetCertificate: port.GetCertificate, NextProtos: []string{"h2", "http/1.1"}}
+			l.tls = &tls.Config{
+				GetCertificate:     port.GetCertificate,
+				GetConfigForClient: hello.Check,
+				NextProtos:         []string{"h2", "http/1.1"},
+			}
 		}
 		s.accepting.Go(func() {
 			if err := servers[i].Serve(l); ctx.Err() == nil {

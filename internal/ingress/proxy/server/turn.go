@@ -1,22 +1,44 @@
 package server
 
 import (
+	"hash/maphash"
+	"net/netip"
 	"sync/atomic"
 	"time"
 )
 
+// Connections take turns to decode large blocks of HTTP/2 headers, because net/http makes a megabyte out of 30 KB of the header Trailer.
+// The heap guard alone does not stop them: while a collection stalls allocations, thousands of connections pass the guard before any
+// of them has allocated.
 const (
-	// maxTurns is the number of connections on which net/http may decode HTTP/2 headers at a time. A few bytes of a header Trailer can
-	// take a megabyte. The heap guard alone does not stop them: while a collection stalls allocations, thousands of connections pass
-	// the guard before any of them has allocated.
-	maxTurns = 16
+	// largeBlock is the compressed size from which a block needs a turn. Most requests are smaller, and never wait.
+	largeBlock = 2 << 10
 	// maxTurn ends the turn of a connection that net/http has stopped reading.
 	maxTurn = 100 * time.Millisecond
 )
 
-// turn is a connection's permission to decode headers. Only the connection's reader calls take.
+// turnQueues has an element in a queue while a connection has the turn. A client always uses the same queue, so that it delays few
+// other clients.
+type turnQueues struct {
+	seed   maphash.Seed
+	queues [16]chan struct{}
+}
+
+func newTurnQueues() *turnQueues {
+	q := &turnQueues{seed: maphash.MakeSeed()}
+	for i := range q.queues {
+		q.queues[i] = make(chan struct{}, 1)
+	}
+	return q
+}
+
+func (q *turnQueues) of(client netip.Prefix) chan struct{} {
+	return q.queues[maphash.Comparable(q.seed, client)%uint64(len(q.queues))]
+}
+
+// turn is a connection's permission to decode a large block. Only the connection's reader calls take.
 type turn struct {
-	turns  chan struct{} // has an element for each turn that is held
+	queue  chan struct{}
 	isHeld atomic.Bool
 	expiry *time.Timer
 }
@@ -24,7 +46,7 @@ type turn struct {
 // take waits for a turn, or until evicted is closed.
 func (t *turn) take(evicted <-chan struct{}) {
 	select {
-	case t.turns <- struct{}{}:
+	case t.queue <- struct{}{}:
 	case <-evicted:
 		return
 	}
@@ -39,7 +61,7 @@ func (t *turn) take(evicted <-chan struct{}) {
 // end does nothing unless the turn is held.
 func (t *turn) end() {
 	if t.isHeld.Swap(false) {
-		<-t.turns
+		<-t.queue
 	}
 }
 

@@ -1,50 +1,85 @@
 package server
 
 import (
+	"bytes"
 	"net"
+	"net/netip"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/net/http2"
+
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
+// fromAddress is a connection with a client's address.
+type fromAddress struct {
+	net.Conn
+	client netip.Addr
+}
+
+func (c fromAddress) RemoteAddr() net.Addr { return &net.TCPAddr{IP: c.client.AsSlice()} }
+
+// sendHeaders returns a connection of s that reads a block of headers in two frames, and a flag that is set when it has read them.
+func sendHeaders(t *testing.T, s *Server, client netip.Addr, size int) (*conn, *atomic.Bool) {
+	request := bytes.NewBufferString(clientPreface)
+	framer := http2.NewFramer(request, nil)
+	framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: make([]byte, size/2)})
+	framer.WriteContinuation(1, true, make([]byte, size/2))
+	socket, peer := net.Pipe()
+	t.Cleanup(func() { peer.Close() })
+	c := &conn{Conn: socket, socket: fromAddress{socket, client}, server: s}
+	s.track(c)
+	hasRead := new(atomic.Bool)
+	go peer.Write(request.Bytes())
+	go func() {
+		c.Read(make([]byte, request.Len()))
+		hasRead.Store(true)
+	}()
+	synctest.Wait()
+	return c, hasRead
+}
+
 func TestConnectionsTakeTurnsToDecodeHeaders(t *testing.T) {
-	const request = clientPreface + "\x00\x00\x01\x01\x05\x00\x00\x00\x01\x82"
-	const goAway = "\x00\x00\x00\x07\x00\x00\x00\x00\x00"
 	for _, tt := range []struct {
 		name string
 		end  func(*conn)
 	}{
 		{"the next read", func(c *conn) { go c.Read(make([]byte, 1)) }},
-		{"GOAWAY", func(c *conn) { c.scanSent([]byte(goAway)) }},
 		{"closing", func(c *conn) { c.Close() }},
 		{"expiry", func(*conn) { time.Sleep(maxTurn) }},
 	} {
 		faketime.Test(t, func(t *testing.T) {
 			var s Server
-			var decoding atomic.Int64
-			var conns []*conn
-			for range maxTurns + 1 {
-				socket, client := net.Pipe()
-				defer client.Close()
-				c := &conn{Conn: socket, socket: socket, server: &s}
-				s.track(c)
-				conns = append(conns, c)
-				go client.Write([]byte(request))
-				go func() {
-					c.Read(make([]byte, len(request)))
-					decoding.Add(1)
-				}()
-				synctest.Wait()
-			}
-			before := decoding.Load()
-			tt.end(conns[0])
+			client := netip.MustParseAddr("192.0.2.1")
+			first, _ := sendHeaders(t, &s, client, largeBlock)
+			_, second := sendHeaders(t, &s, client, largeBlock)
+			before := second.Load()
+			tt.end(first)
 			synctest.Wait()
-			if after := decoding.Load(); before != maxTurns || after != maxTurns+1 {
-				t.Errorf("%d connections decode, and %d after %s; want %d and one more", before, after, tt.name, maxTurns)
+			if before || !second.Load() {
+				t.Errorf("the second connection decodes: %t before %s, and %t after it", before, tt.name, second.Load())
 			}
 		})
 	}
+}
+
+func TestTurnDelaysNoSmallRequestAndNotAllClients(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		var s Server
+		client := netip.MustParseAddr("192.0.2.1")
+		sendHeaders(t, &s, client, largeBlock)
+		if _, hasRead := sendHeaders(t, &s, client, largeBlock-2); !hasRead.Load() {
+			t.Error("a small request waits")
+		}
+		other := client.Next()
+		for s.turns.of(netip.PrefixFrom(other, 32)) == s.turns.of(netip.PrefixFrom(client, 32)) {
+			other = other.Next()
+		}
+		if _, hasRead := sendHeaders(t, &s, other, largeBlock); !hasRead.Load() {
+			t.Error("a client of another queue waits")
+		}
+	})
 }
