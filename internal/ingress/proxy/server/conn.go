@@ -40,6 +40,7 @@ func (l *listener) Accept() (net.Conn, error) {
 
 func (s *Server) track(c *conn) {
 	c.evicted = make(chan struct{})
+	c.closed = make(chan struct{})
 	s.awaitMemory(c.evicted)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,7 +73,7 @@ type conn struct {
 	turn           turn
 
 	evicted chan struct{} // closed by evict
-	closed  atomic.Bool   // set when the socket is closed, for whatever reason
+	closed  chan struct{} // closed with the socket, for whatever reason, once net/http serves the connection
 
 	// Guarded by server.unfinished.mu.
 	dropped bool
@@ -89,7 +90,7 @@ func connContext(ctx context.Context, c net.Conn) context.Context {
 	ctx, cancel := context.WithCancel(ctx)
 	client := c.(*conn)
 	connlimit.AfterClose(client.socket, func() {
-		client.closed.Store(true)
+		close(client.closed)
 		cancel()
 	})
 	return context.WithValue(ctx, connKey{}, c)
@@ -135,7 +136,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	if n > 0 && c.received.hasEndedLargeHeaders() {
 		c.awaitTurn()
 	}
-	if c.closed.Load() { // TLS may have buffered a thousand requests, which net/http would serve and no limit would count
+	if c.isClosed() { // TLS may have buffered a thousand requests, which net/http would serve and no limit would count
 		c.turn.end()
 		return 0, net.ErrClosed
 	}
@@ -144,6 +145,15 @@ func (c *conn) Read(p []byte) (int, error) {
 		return 0, errAmbiguous
 	}
 	return n, err
+}
+
+func (c *conn) isClosed() bool {
+	select {
+	case <-c.closed:
+		return true
+	default:
+		return false
+	}
 }
 
 // Write implements net.Conn.

@@ -56,7 +56,8 @@ func (f *frames) wanted() int {
 	return headerSize
 }
 
-// hasEndedLargeHeaders reports whether the last byte has completed a frame of a large block of headers.
+// hasEndedLargeHeaders reports whether the last byte has completed a frame of a large block of headers. net/http reads
+// without a buffer, so each frame ends a read.
 func (f *frames) hasEndedLargeHeaders() bool {
 	return f.filled == 0 && f.skip == 0 && f.block >= largeBlock
 }

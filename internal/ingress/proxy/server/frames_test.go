@@ -126,6 +126,7 @@ func TestClosedConnectionYieldsNoBufferedRequests(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := &conn{Conn: buffered{socket}, socket: socket, server: new(Server)}
+	c.server.track(c)
 	connContext(t.Context(), c)
 	socket.Close()
 	if n, err := c.Read(make([]byte, 100)); n != 0 || err == nil {

@@ -111,7 +111,7 @@ func (s *Server) watchHeap(ctx context.Context) {
 }
 
 // belowTLS returns the socket, whose reads pause like those of c. A handshake runs within one read of c, and a parsed ClientHello can
-// take ten times its size.
+// take sixteen times its size.
 func (c *conn) belowTLS() net.Conn { return pausingSocket{c.socket, c} }
 
 type pausingSocket struct {

@@ -43,11 +43,11 @@ type turn struct {
 	expiry *time.Timer
 }
 
-// take waits for a turn, or until evicted is closed.
-func (t *turn) take(evicted <-chan struct{}) {
+// take waits for a turn, or until closed is closed.
+func (t *turn) take(closed <-chan struct{}) {
 	select {
 	case t.queue <- struct{}{}:
-	case <-evicted:
+	case <-closed:
 		return
 	}
 	t.isHeld.Store(true)
@@ -58,21 +58,21 @@ func (t *turn) take(evicted <-chan struct{}) {
 	}
 }
 
-// end does nothing unless the turn is held.
+// end does nothing unless the turn is held. It leaves the timer running, which can at worst end the next turn early.
 func (t *turn) end() {
 	if t.isHeld.Swap(false) {
 		<-t.queue
 	}
 }
 
-// awaitTurn returns when the connection has a turn and memory is not short, or when the connection is evicted.
+// awaitTurn returns when the connection has a turn and memory is not short, or when the connection is closed.
 func (c *conn) awaitTurn() {
-	for !c.isEvicted() {
-		c.turn.take(c.evicted)
+	for !c.isClosed() {
+		c.turn.take(c.closed)
 		if !c.server.checkPause() {
 			return
 		}
 		c.turn.end() // turns would expire during the pause, and all connections would continue at once
-		c.server.awaitMemory(c.evicted)
+		c.server.awaitMemory(c.closed)
 	}
 }

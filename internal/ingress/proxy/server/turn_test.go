@@ -66,6 +66,21 @@ func TestConnectionsTakeTurnsToDecodeHeaders(t *testing.T) {
 	}
 }
 
+// No limit on connections counts a closed connection, so it must not stay in the queue.
+func TestClosedConnectionStopsWaitingForItsTurn(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		var s Server
+		client := netip.MustParseAddr("192.0.2.1")
+		sendHeaders(t, &s, client, largeBlock)
+		waiting, hasReturned := sendHeaders(t, &s, client, largeBlock)
+		close(waiting.closed)
+		synctest.Wait()
+		if !hasReturned.Load() {
+			t.Error("the closed connection still waits")
+		}
+	})
+}
+
 func TestTurnDelaysNoSmallRequestAndNotAllClients(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		var s Server
