@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/report/remedy"
@@ -118,9 +119,7 @@ func (x nodeFit) largeEnough(n *corev1.Node) bool {
 // taintedNode returns the first node that is large enough for the pod, but has a manual taint that keeps the pod away, or nil.
 func (x nodeFit) taintedNode(candidates []*corev1.Node) *corev1.Node {
 	for _, n := range candidates {
-		// No remedy may lift a NoExecute taint, which is how an administrator distrusts a node. That node can also keep the pod off
-		// other nodes, with a zone of its own.
-		if x.largeEnough(n) && manualTaint(n, x.pod) != nil && !placement.Shunned(n) {
+		if x.largeEnough(n) && manualTaint(n, x.pod) != nil {
 			return n
 		}
 	}
@@ -130,6 +129,13 @@ func (x nodeFit) taintedNode(candidates []*corev1.Node) *corev1.Node {
 func (x nodeFit) explainTaint(f *Finding, n *corev1.Node) {
 	taint := manualTaint(n, x.pod)
 	f.refine("it does not tolerate the taint "+taint.ToString()+" of node "+n.Name, nodeKey(n.Name))
+	// No remedy may lift a NoExecute taint, which is how an administrator distrusts a node. That node can keep the pod off other
+	// nodes with a zone of its own.
+	if placement.Shunned(n) {
+		f.Advice = "Find out why no other node takes the pod. Give the pod a toleration only if you trust the node"
+		f.Remedy = describeObject(api.Key{Resource: pods, Namespace: x.pod.Namespace, Name: x.pod.Name})
+		return
+	}
 	f.Advice = "Give the pod a toleration or, if all pods may use the node, remove the taint"
 	f.Remedy = remedy.Local("wherry taint node %s %s:%s-", remedy.Machine(n.Name), remedy.Key(taint.Key), remedy.Word(string(taint.Effect)))
 }
