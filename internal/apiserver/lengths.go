@@ -158,6 +158,9 @@ func visitLengths(v reflect.Value, path []byte, visit func(path []byte, n int)) 
 	case reflect.Map:
 		visit(path, v.Len())
 	case reflect.Slice:
+		if v.Type().Elem().Kind() == reflect.Uint8 { // such as the managed fields of a template
+			return
+		}
 		visit(path, v.Len())
 		for i := range v.Len() {
 			visitLengths(v.Index(i), append(path, "[*]"...), visit)

@@ -56,6 +56,9 @@ func TestLongListsAreRefused(t *testing.T) {
 			"spec.template.spec.tolerations: Forbidden"},
 		{"the labels of a template", "jobs.batch", "template: {metadata: {labels: {" + labels + "}}}",
 			"spec.template.metadata.labels: Forbidden"},
+		{"the managed fields of a template", "jobs.batch", "template: {metadata: {managedFields: [{fieldsV1: {" +
+			strings.Trim(list(1000, `"f:%d": {}`), "[]") + "}}]}, spec: {restartPolicy: Never, containers: " +
+			list(1, container) + "}}", ""},
 		{"mounts", "pods", "containers: [{name: a, image: a, volumeMounts: " + list(501, "{name: v, mountPath: /%d}") + "}]",
 			"spec.containers[*].volumeMounts: Forbidden"},
 		{"placement at the limit", "pods", placed(500), ""},

@@ -25,8 +25,8 @@ type ownerSlots struct {
 // run calls pull as soon as the owner in ctx has a free slot.
 func (s *pullSlots) run(ctx context.Context, pull func() (Image, error)) (Image, error) {
 	owner := ownerOf(ctx)
-	free := s.count(owner, 1)
-	defer s.count(owner, -1)
+	free := s.add(owner, 1)
+	defer s.add(owner, -1)
 	if err := free.Acquire(ctx, 1); err != nil {
 		return Image{}, err
 	}
@@ -34,8 +34,8 @@ func (s *pullSlots) run(ctx context.Context, pull func() (Image, error)) (Image,
 	return pull()
 }
 
-// count adds to the pulls of an owner, and returns its slots.
-func (s *pullSlots) count(owner string, pulls int) *semaphore.Weighted {
+// add adds to the pulls of an owner, and returns its slots.
+func (s *pullSlots) add(owner string, pulls int) *semaphore.Weighted {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.owners == nil {
