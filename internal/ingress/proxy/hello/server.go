@@ -7,8 +7,9 @@ import (
 	"net"
 )
 
-// maxHandshake limits the bytes of a client's handshake, including its certificates. crypto/tls accepts 64 KiB for the ClientHello
-// alone, which takes up to sixteen times as much memory when it is parsed.
+// maxHandshake limits the bytes of a ClientHello, and separately those of the client's other handshake messages. crypto/tls accepts 64 KiB
+// for the ClientHello, which takes up to sixteen times as much memory when it is parsed. Both parts can contain the client's
+// certificates: the ClientHello has them in a session ticket.
 const maxHandshake = 16 << 10
 
 var errTooLarge = fmt.Errorf("the client's TLS handshake has more than %d bytes", maxHandshake)
@@ -55,8 +56,9 @@ func (c *Conn) Read(p []byte) (int, error) {
 // limited is the connection below TLS.
 type limited struct {
 	net.Conn
-	left     int
-	hasEnded bool // the handshake, and with it the limit
+	left        int
+	hasAnswered bool // the ClientHello
+	hasEnded    bool // the handshake, and with it the limit
 }
 
 // Read implements net.Conn.
@@ -70,6 +72,15 @@ func (c *limited) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p[:min(len(p), c.left)])
 	c.left -= n
 	return n, err
+}
+
+// Write implements net.Conn.
+func (c *limited) Write(p []byte) (int, error) {
+	if !c.hasAnswered {
+		c.hasAnswered = true
+		c.left = maxHandshake
+	}
+	return c.Conn.Write(p)
 }
 
 // NetConn returns the underlying connection.

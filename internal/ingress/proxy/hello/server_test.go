@@ -31,11 +31,23 @@ func TestLimitEndsWithTheHandshake(t *testing.T) {
 		}()
 		c := Server(socket, example.TLS)
 		if isExplicit {
-			c.HandshakeContext(t.Context())
+			if err := c.HandshakeContext(t.Context()); err != nil {
+				t.Fatal(err)
+			}
 		}
 		if n, err := io.Copy(io.Discard, c); n != 4*maxHandshake {
 			t.Errorf("explicit handshake=%t: read %d bytes and %v, want %d bytes", isExplicit, n, err, 4*maxHandshake)
 		}
 		socket.Close()
+	}
+}
+
+func TestLimitIsRenewedOnlyByTheFirstAnswer(t *testing.T) {
+	c := &limited{Conn: &script{from: bytes.NewReader(make([]byte, 4*maxHandshake))}, left: maxHandshake}
+	for answers, want := range []int64{maxHandshake, maxHandshake, 0} {
+		if n, err := io.Copy(io.Discard, c); n != want || !errors.Is(err, errTooLarge) {
+			t.Errorf("after %d answers: read %d bytes and %v, want %d bytes", answers, n, err, want)
+		}
+		c.Write([]byte("answer"))
 	}
 }
