@@ -125,7 +125,7 @@ func TestItemsDoNotMultiplyARequest(t *testing.T) {
 			"items in all"},
 		{"a strategic patch", "PATCH", core + "services/a", `{"status":{"loadBalancer":{"ingress":` + empty + `}}}`,
 			"application/strategic-merge-patch+json", "items in all"},
-		{"a custom resource", "POST", "/apis/example.com/v1/namespaces/demo/widgets", finalizers, json, "items in all"},
+		{"a custom resource", "POST", "/apis/example.com/v1/namespaces/demo/widgets", finalizers, json, "the limit is 5000"},
 		{"tolerations", "POST", core + "pods", fmt.Sprintf(annotated, corev1.TolerationsAnnotationKey, empty), json, "items in all"},
 		{"source ranges", "POST", core + "services",
 			fmt.Sprintf(annotated, corev1.AnnotationLoadBalancerSourceRangesKey, strings.Repeat(",", n)), json, "Too many"},
