@@ -1,4 +1,4 @@
-// Package keyed provides one lock per key.
+// Package keyed provides one lock or semaphore per key.
 package keyed
 
 import (

@@ -13,11 +13,8 @@ import (
 	"runtime"
 	"runtime/debug"
 	"strings"
-	"sync/atomic"
 	"testing"
-	"testing/synctest"
 
-	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
@@ -85,27 +82,27 @@ func TestDocumentsOfPullsInProgressAreLimited(t *testing.T) {
 }
 
 func TestPullsOfAnOwnerAreLimited(t *testing.T) {
-	faketime.Test(t, func(t *testing.T) {
-		var slots pullSlots
-		var running atomic.Int64
-		end := make(chan struct{})
-		stall := func() (Image, error) {
-			running.Add(1)
-			<-end
-			return Image{}, nil
-		}
-		for range 2 * maxPulls {
-			go slots.run(WithOwner(t.Context(), "greedy"), stall)
-		}
-		go slots.run(WithOwner(t.Context(), "shop"), stall)
-		synctest.Wait()
-		atOnce := running.Load()
-		close(end)
-		synctest.Wait()
-		if atOnce != maxPulls+1 || running.Load() != 2*maxPulls+1 || len(slots.owners) > 0 {
-			t.Errorf("%d pulls ran at once and %d in all, and %d owners remain", atOnce, running.Load(), len(slots.owners))
-		}
-	})
+	b := newBench(t)
+	b.push(t, "app:1", two())
+	var release func()
+	for range maxPulls {
+		release, _ = b.puller.slots.Acquire(nil, "greedy", maxPulls)
+	}
+	ended := make(chan error, 1)
+	go func() {
+		_, err := b.Pull(WithOwner(t.Context(), "greedy"), b.host+"/app:1")
+		ended <- err
+	}()
+	for range 3 { // takes longer than the further pull would
+		must(b.Pull(WithOwner(t.Context(), "shop"), b.host+"/app:1"))(t)
+	}
+	if len(ended) > 0 {
+		t.Error("a further pull ran without a slot")
+	}
+	release()
+	if err := <-ended; err != nil {
+		t.Error(err)
+	}
 }
 
 func TestOwnersShareNoFlight(t *testing.T) {

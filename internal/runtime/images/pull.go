@@ -9,7 +9,12 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/keyed"
 )
+
+// maxPulls limits the pulls that run for one owner. Apart from its documents, a registry can make a pull hold about 5 MB of response
+// headers and buffers.
+const maxPulls = 32
 
 // puller gets images by name: from registries and their mirrors, from other nodes, or from a built-in
 // program.
@@ -23,7 +28,7 @@ type puller struct {
 	cluster   func() (map[string]Registry, []Auth) // see Store.FollowCluster; may be nil
 	flights   flights
 	documents heldDocuments
-	slots     pullSlots
+	slots     keyed.Slots[string] // by owner
 }
 
 // pull implements Store.Pull.
@@ -37,9 +42,14 @@ func (p *puller) pull(ctx context.Context, ref string, creds []Auth) (Image, err
 		return Image{}, err
 	}
 	f, err := p.flights.join(ctx, name, creds, func(ctx context.Context, f *flight) (Image, error) {
-		ctx, release := p.documents.lease(ctx)
-		defer release()
-		return p.slots.run(ctx, func() (Image, error) { return p.run(ctx, f, name, creds) })
+		releaseSlot, ok := p.slots.Acquire(ctx.Done(), ownerOf(ctx), maxPulls)
+		if !ok {
+			return Image{}, ctx.Err()
+		}
+		defer releaseSlot()
+		ctx, releaseDocuments := p.documents.lease(ctx)
+		defer releaseDocuments()
+		return p.run(ctx, f, name, creds)
 	})
 	if err != nil {
 		return Image{}, err
