@@ -39,16 +39,13 @@ func (l *listener) Accept() (net.Conn, error) {
 }
 
 func (s *Server) track(c *conn) {
-	c.evicted = make(chan struct{})
-	c.closed = make(chan struct{})
-	s.awaitMemory(c.evicted)
+	c.closing = newClosing()
+	s.awaitMemory(c.closed)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conns == nil {
 		s.conns = map[*conn]bool{}
-		s.turns = newTurnQueues()
 	}
-	c.turn.queue = s.turns.of(connlimit.ClientOf(c.socket.RemoteAddr()))
 	s.conns[c] = true
 	s.accepted = time.Now()
 	if c.owner != nil {
@@ -72,13 +69,33 @@ type conn struct {
 	received, sent frames
 	turn           turn
 
-	evicted chan struct{} // closed by evict
-	closed  chan struct{} // closed with the socket, for whatever reason, once net/http serves the connection
+	// closing is marked by evict. Once net/http serves the connection, it is marked whoever closes the socket.
+	closing
 
 	// Guarded by server.unfinished.mu.
 	dropped bool
 	highest uint32        // of the streams that the client has opened
 	resets  []clientReset // the oldest first
+}
+
+// closing ends the pauses of a connection whose socket has been closed.
+type closing struct {
+	closed     chan struct{}
+	markClosed func()
+}
+
+func newClosing() closing {
+	closed := make(chan struct{})
+	return closing{closed: closed, markClosed: sync.OnceFunc(func() { close(closed) })}
+}
+
+func (c closing) isClosed() bool {
+	select {
+	case <-c.closed:
+		return true
+	default:
+		return false
+	}
 }
 
 // connKey is the key of the conn in a request's context.
@@ -90,7 +107,7 @@ func connContext(ctx context.Context, c net.Conn) context.Context {
 	ctx, cancel := context.WithCancel(ctx)
 	client := c.(*conn)
 	connlimit.AfterClose(client.socket, func() {
-		close(client.closed)
+		client.markClosed()
 		cancel()
 	})
 	return context.WithValue(ctx, connKey{}, c)
@@ -130,7 +147,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	}
 	n, err := c.Conn.Read(p)
 	if n > 0 { // before net/http parses the bytes
-		c.server.awaitMemory(c.evicted)
+		c.server.awaitMemory(c.closed)
 	}
 	c.scanReceived(p[:n])
 	if n > 0 && c.received.hasEndedLargeHeaders() {
@@ -145,15 +162,6 @@ func (c *conn) Read(p []byte) (int, error) {
 		return 0, errAmbiguous
 	}
 	return n, err
-}
-
-func (c *conn) isClosed() bool {
-	select {
-	case <-c.closed:
-		return true
-	default:
-		return false
-	}
 }
 
 // Write implements net.Conn.

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -123,9 +122,9 @@ type pausingSocket struct {
 func (s pausingSocket) Read(p []byte) (int, error) {
 	n, err := s.Conn.Read(p)
 	if n > 0 {
-		s.owner.server.awaitMemory(s.owner.evicted)
+		s.owner.server.awaitMemory(s.owner.closed)
 	}
-	if s.owner.isEvicted() {
+	if s.owner.isClosed() {
 		return 0, net.ErrClosed
 	}
 	return n, err
@@ -137,15 +136,13 @@ func (s pausingSocket) NetConn() net.Conn { return s.Conn }
 // PauseWithClients returns a connection to a backend whose reads pause while the server frees memory. A response can take as much
 // memory as a request.
 func (s *Server) PauseWithClients(socket net.Conn) net.Conn {
-	closed := make(chan struct{})
-	return &backendConn{Conn: socket, server: s, closed: closed, markClosed: sync.OnceFunc(func() { close(closed) })}
+	return &backendConn{Conn: socket, closing: newClosing(), server: s}
 }
 
 type backendConn struct {
 	net.Conn
-	server     *Server
-	closed     chan struct{}
-	markClosed func()
+	closing
+	server *Server
 }
 
 // Read implements net.Conn.
@@ -213,7 +210,7 @@ func (s *Server) heaviestConns() []*conn {
 	var all []weighted
 	s.mu.Lock()
 	for c := range s.conns {
-		if !c.isEvicted() {
+		if !c.isClosed() {
 			all = append(all, weighted{conn: c, client: connlimit.ClientOf(c.socket.RemoteAddr())})
 		}
 	}
@@ -251,14 +248,5 @@ func (s *Server) isTracked(c *conn) bool {
 // evict closes the socket, and ends the pause of the connection.
 func (c *conn) evict() {
 	_ = c.socket.Close() // the connection's goroutine sees the error
-	close(c.evicted)
-}
-
-func (c *conn) isEvicted() bool {
-	select {
-	case <-c.evicted:
-		return true
-	default:
-		return false
-	}
+	c.markClosed()
 }

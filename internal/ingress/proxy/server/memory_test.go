@@ -57,7 +57,7 @@ func (b *memoryBed) unevicted() (n int64) {
 	b.server.mu.Lock()
 	defer b.server.mu.Unlock()
 	for c := range b.server.conns {
-		if !c.isEvicted() {
+		if !c.isClosed() {
 			n++
 		}
 	}

@@ -55,12 +55,12 @@ type Server struct {
 	streams            streams      // of the Ports
 	allStreams         atomic.Int64
 	unfinished         unfinished
+	turns              turnQueue
 	pool               connlimit.Pool
 	accepting, workers sync.WaitGroup
 
 	mu       sync.Mutex
 	conns    map[*conn]bool
-	turns    *turnQueues
 	accepted time.Time // of the newest connection
 	sockets  map[*Socket]bool
 	start    func(*Socket) // set by Serve, and called with mu held

@@ -1,10 +1,12 @@
 package server
 
 import (
-	"hash/maphash"
 	"net/netip"
 	"sync/atomic"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/connlimit"
+	"github.com/wherry-project/wherry/internal/base/keyed"
 )
 
 // Connections take turns to decode large blocks of HTTP/2 headers, because net/http makes a megabyte out of 30 KB of the header Trailer.
@@ -13,44 +15,45 @@ import (
 const (
 	// largeBlock is the compressed size from which a block needs a turn. Most requests are smaller, and never wait.
 	largeBlock = 2 << 10
+	// maxTurns is the number of connections that decode at the same time.
+	maxTurns = 16
 	// maxTurn ends the turn of a connection that net/http has stopped reading.
 	maxTurn = 100 * time.Millisecond
 )
 
-// turnQueues has an element in a queue while a connection has the turn. A client always uses the same queue, so that it delays few
-// other clients.
-type turnQueues struct {
-	seed   maphash.Seed
-	queues [16]chan struct{}
+// turnQueue admits one connection of each client to a common queue. So a client that wastes its turns delays the others by one turn
+// at most, however many connections it has.
+type turnQueue struct {
+	clients keyed.Slots[netip.Prefix]
+	common  keyed.Slots[struct{}]
 }
 
-func newTurnQueues() *turnQueues {
-	q := &turnQueues{seed: maphash.MakeSeed()}
-	for i := range q.queues {
-		q.queues[i] = make(chan struct{}, 1)
+// acquire waits for a turn. It reports false if closed is closed first.
+func (q *turnQueue) acquire(closed <-chan struct{}, client netip.Prefix) (release func(), ok bool) {
+	releaseClient, ok := q.clients.Acquire(closed, client, 1)
+	if !ok {
+		return nil, false
 	}
-	return q
+	releaseCommon, ok := q.common.Acquire(closed, struct{}{}, maxTurns)
+	if !ok {
+		releaseClient()
+		return nil, false
+	}
+	return func() {
+		releaseCommon()
+		releaseClient()
+	}, true
 }
 
-func (q *turnQueues) of(client netip.Prefix) chan struct{} {
-	return q.queues[maphash.Comparable(q.seed, client)%uint64(len(q.queues))]
-}
-
-// turn is a connection's permission to decode a large block. Only the connection's reader calls take.
+// turn is a connection's permission to decode a large block. Only the connection's reader calls begin.
 type turn struct {
-	queue  chan struct{}
-	isHeld atomic.Bool
-	expiry *time.Timer
+	release atomic.Pointer[func()] // nil unless the turn is held
+	expiry  *time.Timer
 }
 
-// take waits for a turn, or until closed is closed.
-func (t *turn) take(closed <-chan struct{}) {
-	select {
-	case t.queue <- struct{}{}:
-	case <-closed:
-		return
-	}
-	t.isHeld.Store(true)
+// begin arranges for release to be called by end, or after maxTurn.
+func (t *turn) begin(release func()) {
+	t.release.Store(&release)
 	if t.expiry == nil {
 		t.expiry = time.AfterFunc(maxTurn, t.end)
 	} else {
@@ -60,19 +63,23 @@ func (t *turn) take(closed <-chan struct{}) {
 
 // end does nothing unless the turn is held. It leaves the timer running, which can at worst end the next turn early.
 func (t *turn) end() {
-	if t.isHeld.Swap(false) {
-		<-t.queue
+	if release := t.release.Swap(nil); release != nil {
+		(*release)()
 	}
 }
 
 // awaitTurn returns when the connection has a turn and memory is not short, or when the connection is closed.
 func (c *conn) awaitTurn() {
 	for !c.isClosed() {
-		c.turn.take(c.closed)
-		if !c.server.checkPause() {
+		release, ok := c.server.turns.acquire(c.closed, connlimit.ClientOf(c.socket.RemoteAddr()))
+		if !ok {
 			return
 		}
-		c.turn.end() // turns would expire during the pause, and all connections would continue at once
+		if !c.server.checkPause() {
+			c.turn.begin(release)
+			return
+		}
+		release() // turns would expire during the pause, and all connections would continue at once
 		c.server.awaitMemory(c.closed)
 	}
 }

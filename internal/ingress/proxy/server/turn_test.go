@@ -73,7 +73,7 @@ func TestClosedConnectionStopsWaitingForItsTurn(t *testing.T) {
 		client := netip.MustParseAddr("192.0.2.1")
 		sendHeaders(t, &s, client, largeBlock)
 		waiting, hasReturned := sendHeaders(t, &s, client, largeBlock)
-		close(waiting.closed)
+		waiting.markClosed()
 		synctest.Wait()
 		if !hasReturned.Load() {
 			t.Error("the closed connection still waits")
@@ -81,20 +81,28 @@ func TestClosedConnectionStopsWaitingForItsTurn(t *testing.T) {
 	})
 }
 
-func TestTurnDelaysNoSmallRequestAndNotAllClients(t *testing.T) {
+func TestWastedTurnsDelayOtherClientsByOneTurnEach(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		var s Server
 		client := netip.MustParseAddr("192.0.2.1")
-		sendHeaders(t, &s, client, largeBlock)
+		for range 2 * maxTurns {
+			for range 10 {
+				sendHeaders(t, &s, client, largeBlock)
+			}
+			client = client.Next()
+		}
 		if _, hasRead := sendHeaders(t, &s, client, largeBlock-2); !hasRead.Load() {
 			t.Error("a small request waits")
 		}
-		other := client.Next()
-		for s.turns.of(netip.PrefixFrom(other, 32)) == s.turns.of(netip.PrefixFrom(client, 32)) {
-			other = other.Next()
+		_, hasRead := sendHeaders(t, &s, client, largeBlock)
+		if hasRead.Load() {
+			t.Errorf("more than %d connections decode", maxTurns)
 		}
-		if _, hasRead := sendHeaders(t, &s, other, largeBlock); !hasRead.Load() {
-			t.Error("a client of another queue waits")
+		time.Sleep(2 * maxTurn)
+		synctest.Wait()
+		if !hasRead.Load() {
+			t.Error("a large request still waits after each other client has had a turn")
 		}
+		time.Sleep(time.Minute) // for the remaining turns
 	})
 }
