@@ -16,6 +16,7 @@ spec:
     hugepages-2Mi: "0"
     hugepages-1Gi: "0"
     requests.storage: 20Gi
+    wherry.dev/object-memory: 32Mi # of controld, for objects above 64 KiB
     services.loadbalancers: "0"
     services.nodeports: "0"
     count/pods: "20"

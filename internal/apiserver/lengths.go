@@ -28,10 +28,6 @@ const (
 	maxCostlyEntries = 500
 )
 
-// maxAllEntries limits the sum of all lists and maps in a spec. A controller decodes all workloads of a namespace at once, and an entry
-// of a few bytes then takes up to a hundred.
-const maxAllEntries = 15_000
-
 // maxSelectorEntries limits the labels, expressions and values in all label selectors of an object.
 const maxSelectorEntries = 1000
 
@@ -112,18 +108,7 @@ func checkListLengths(r *admission.Request) error {
 		const format = "affinity and topologySpreadConstraints have %d entries in all, and the limit is %d; select by a common label"
 		errs = append(errs, field.Forbidden(field.NewPath("spec"), fmt.Sprintf(format, n, maxPlacementEntries)))
 	}
-	if n := allEntries(lengths); len(errs) == 0 && n > max(maxAllEntries, allEntries(before)) {
-		const format = "its lists and maps have %d entries in all, and the limit is %d; remove some, or divide them among several objects"
-		errs = append(errs, field.Forbidden(field.NewPath("spec"), fmt.Sprintf(format, n, maxAllEntries)))
-	}
 	return invalid(r, errs)
-}
-
-func allEntries(lengths map[string]int) (total int) {
-	for _, n := range lengths {
-		total += n
-	}
-	return total
 }
 
 func placementEntries(lengths map[string]int) (total int) {

@@ -59,8 +59,6 @@ func TestLongListsAreRefused(t *testing.T) {
 		{"the managed fields of a template", "jobs.batch", "template: {metadata: {managedFields: [{fieldsV1: {" +
 			strings.Trim(list(1000, `"f:%d": {}`), "[]") + "}}]}, spec: {restartPolicy: Never, containers: " +
 			list(1, container) + "}}", ""},
-		{"the sum of all lists", "pods", "containers: [{name: a, image: a, env: " + list(5000, "{name: e%d}") +
-			", command: " + list(5000, "c%d") + ", args: " + list(5000, "a%d") + "}]", "spec: Forbidden: its lists and maps have 15001"},
 		{"mounts", "pods", "containers: [{name: a, image: a, volumeMounts: " + list(501, "{name: v, mountPath: /%d}") + "}]",
 			"spec.containers[*].volumeMounts: Forbidden"},
 		{"placement at the limit", "pods", placed(500), ""},

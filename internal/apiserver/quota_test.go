@@ -334,16 +334,65 @@ func TestQuotaLimitsTheSizeOfEvents(t *testing.T) {
 			c.must(c.create("resourcequotas", namespace, `{metadata: {name: q}, spec: {hard: {count/events: 1}}}`))
 		}
 		for _, name := range []string{"new", "small"} {
-			if err := put("demo", name, size); !errors.Is(err, apierr.ErrForbidden) {
-				t.Errorf("Event %s beyond the limit: %v, want Forbidden", name, err)
-			}
+			wantsForbidden(t, put("demo", name, 100), "8 MiB of Events")
 		}
-		wants(t, put("quiet", "new", size), nil, "")
+		wantsForbidden(t, put("quiet", "new", size), "may take 64 KiB")
+		wants(t, put("quiet", "new", 60<<10), nil, "")
 		for i := range 3 {
 			wants(t, put("demo", fmt.Sprint(i), 1), nil, "")
 		}
-		wants(t, put("demo", "new", size), nil, "")
+		wants(t, put("demo", "new", 100), nil, "")
 	})
+}
+
+func TestQuotaLimitsTheMemoryOfObjects(t *testing.T) {
+	both(t, func(t *testing.T, c *cluster) {
+		text := func(name string, kib int) string {
+			return `{metadata: {name: ` + name + `}, data: {a: ` + strings.Repeat("x", kib<<10) + `}}`
+		}
+		usedKiB := func() int64 {
+			r, _ := c.snapshot().Get(api.Key{Resource: "quotausage.internal.wherry", Namespace: "demo", Name: "q"})
+			counters, err := store.Counters(r)
+			wants(t, err, nil, "")
+			return counters["wherry.dev/object-memory"] >> 10
+		}
+		c.must(c.create("configmaps", "demo", text("older", 464)))
+		c.must(c.create("resourcequotas", "demo", `{metadata: {name: q}, spec: {hard: {wherry.dev/object-memory: 1Mi}}}`))
+		if got := usedKiB(); got < 400 || got > 402 {
+			t.Errorf("an object of 464 KiB that is older than the quota counts as %d KiB, want about 400", got)
+		}
+		_, err := c.create("secrets", "demo", text("large", 1000))
+		wantsForbidden(t, err, "exceeded quota: q, requested: wherry.dev/object-memory=")
+		_, err = c.create("pods", "demo", `{metadata: {name: a}, spec: {containers: [{name: c, image: a:1, env: [`+
+			strings.Repeat("{name: a, valueFrom: {secretKeyRef: {name: a, key: a}}},", 5000)+
+			`], envFrom: [`+strings.Repeat("{secretRef: {name: a}},", 5000)+`]}]}}`)
+		wantsForbidden(t, err, "wherry.dev/object-memory")
+
+		c.must(c.create("configmaps", "demo", text("second", 664)))
+		small := c.must(c.create("configmaps", "demo", text("small", 60))).(*corev1.ConfigMap).DeepCopy()
+		small.Data["b"] = strings.Repeat("x", 40<<10)
+		_, err = c.update("configmaps", small, "")
+		wantsForbidden(t, err, "wherry.dev/object-memory")
+
+		_, err = c.delete("configmaps", "demo", "second", metav1.DeleteOptions{})
+		wants(t, err, nil, "")
+		if got := usedKiB(); got < 399 || got > 402 {
+			t.Errorf("after a deletion, %d KiB are used, want about 400", got)
+		}
+		c.must(c.update("configmaps", small, ""))
+	})
+}
+
+func TestQuotaOnMemoryRefusesNoStatusOfAController(t *testing.T) {
+	c := local(t)
+	service := c.must(c.create("services", "demo", `{metadata: {name: a, annotations: {a: `+strings.Repeat("x", 100<<10)+`}},
+		spec: {type: LoadBalancer, ports: [{port: 80}]}}`)).(*corev1.Service)
+	c.must(c.create("resourcequotas", "demo", `{metadata: {name: q}, spec: {hard: {wherry.dev/object-memory: "0"}}}`))
+	service.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{Hostname: strings.Repeat("x", 60)}}
+	_, err := c.update("services", service.DeepCopy(), "status")
+	wantsForbidden(t, err, "wherry.dev/object-memory")
+	_, err = c.api.As(admin).UpdateStatus(t.Context(), service)
+	wants(t, err, nil, "")
 }
 
 func TestLocalPathCountsAsLocal(t *testing.T) {

@@ -54,12 +54,17 @@ func chargeQuotas(r *Request) ([]store.Change, error) {
 // maxEventBytes is the size of its Events from which a namespace with a quota can add no more.
 const maxEventBytes = 8 << 20
 
-// checkRoomForEvent keeps an editor from filling the store with Events, which no quota counts. Concurrent writes may exceed the limit.
+// checkRoomForEvent keeps an editor from filling the store with Events, which no quota counts. Concurrent writes may exceed
+// maxEventBytes, so each Event must be small.
 func checkRoomForEvent(r *Request, e *corev1.Event) error {
 	old, isUpdate := r.Old.(*corev1.Event)
 	grows := !isUpdate || e.Size() > old.Size()
 	if !grows || r.Snapshot.Count(quotas, e.Namespace) == 0 {
 		return nil
+	}
+	if excessMemory(e) > 0 {
+		return apierr.Forbidden(eventsObject, e.Name, fmt.Errorf(
+			"an Event in a namespace with a ResourceQuota may take %d KiB of memory: shorten its message or its metadata", freeMemory>>10))
 	}
 	size := 0
 	for stored := range r.Snapshot.Scan(eventsObject, e.Namespace, api.Key{}) {
@@ -174,9 +179,8 @@ func charge(r *Request, q *corev1.ResourceQuota, used map[string]int64, now, bef
 		}
 		hard := q.Spec.Hard[name]
 		most := amount(name, hard)
-		_, isPod := r.Object.(*corev1.Pod)
-		if isPod && r.Subresource == "status" {
-			most = math.MaxInt64 // a node may report a resize that has been taken back since; refusing the report would free nothing
+		if isNeverRefused(r, name) {
+			most = math.MaxInt64
 		}
 		if n > 0 && have > most-n {
 			requested = append(requested, fmt.Sprintf("%s=%s", name, quantity(name, n, hard)))
@@ -191,16 +195,21 @@ func charge(r *Request, q *corev1.ResourceQuota, used map[string]int64, now, bef
 	return add, nil
 }
 
-// recount sets the counters and the status of a quota from the objects in its namespace. It does so when
-// the quota is created, when its spec changes, and when a status is written without the usage.
-func recount(r *Request, q *corev1.ResourceQuota) ([]store.Change, error) {
-	if old, ok := r.Old.(*corev1.ResourceQuota); ok && equality.Semantic.DeepEqual(old.Spec, q.Spec) && counted(q) {
-		return nil, nil
+// isNeverRefused reports whether r may exceed the limit on a resource.
+func isNeverRefused(r *Request, name corev1.ResourceName) bool {
+	if r.Subresource != "status" {
+		return false
 	}
-	total := map[string]int64{}
+	// A node may report a resize that has been taken back since; refusing the report would free nothing.
+	_, isPod := r.Object.(*corev1.Pod)
+	// Protections depend on the status of built-in objects, which tenants cannot write.
+	return isPod || name == objectMemory && r.User.InProcess
+}
+
+// countedResources returns the API resources whose objects a quota counts.
+func countedResources(s *store.Snapshot, q *corev1.ResourceQuota) map[string]bool {
 	resources := map[string]bool{}
 	for name := range q.Spec.Hard {
-		total[string(name)] = 0
 		resources[countedResource(name)] = true
 		if strings.HasPrefix(string(name), requests) && strings.Contains(string(name), "/") { // claims use extended resources too
 			resources[deviceclaims.Claims] = true
@@ -209,12 +218,31 @@ func recount(r *Request, q *corev1.ResourceQuota) ([]store.Change, error) {
 	if resources[claimsObject] { // snapshots take storage too
 		resources[snapshots.Resource] = true
 	}
+	if _, limited := q.Spec.Hard[objectMemory]; limited {
+		for resource := range s.Resources() {
+			resources[resource] = true
+		}
+		delete(resources, eventsObject) // checkRoomForEvent limits them
+	}
+	return resources
+}
+
+// recount sets the counters and the status of a quota from the objects in its namespace. It does so when
+// the quota is created, when its spec changes, and when a status is written without the usage.
+func recount(r *Request, q *corev1.ResourceQuota) ([]store.Change, error) {
+	if old, ok := r.Old.(*corev1.ResourceQuota); ok && equality.Semantic.DeepEqual(old.Spec, q.Spec) && counted(q) {
+		return nil, nil
+	}
+	total := map[string]int64{}
+	for name := range q.Spec.Hard {
+		total[string(name)] = 0
+	}
 	add := func(resource string, obj api.Object) {
 		for name, n := range uses(q, resource, obj) {
 			total[string(name)] = plus(total[string(name)], n)
 		}
 	}
-	for resource := range resources {
+	for resource := range countedResources(r.Snapshot, q) {
 		if _, ok := r.Snapshot.Codec().Kinds().ByKey(resource); !ok {
 			continue
 		}

@@ -74,6 +74,9 @@ func uses(q *corev1.ResourceQuota, of string, obj api.Object) map[corev1.Resourc
 	if of == snapshots.Resource {
 		list = snapshotUsage(obj)
 	}
+	if _, limited := q.Spec.Hard[objectMemory]; limited {
+		list[objectMemory] = number(excessMemory(obj))
+	}
 	list[corev1.ResourceName(countPrefix+of)] = number(1)
 	used := map[corev1.ResourceName]int64{}
 	for name := range q.Spec.Hard {

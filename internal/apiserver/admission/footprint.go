@@ -1,0 +1,79 @@
+package admission
+
+import (
+	"reflect"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+)
+
+// objectMemory is the quota resource that limits the memory of a namespace's objects when they are decoded, as controllers do with
+// all objects of a kind at once. The stored size would not do: a list of empty entries grows fortyfold, and a long text not at all.
+const objectMemory corev1.ResourceName = "wherry.dev/object-memory"
+
+// freeMemory is the part of each object that objectMemory does not count. Ordinary objects are smaller, so their writes change no counter.
+const freeMemory = 64 << 10
+
+// excessMemory returns an object's usage of objectMemory in bytes.
+func excessMemory(obj api.Object) int64 {
+	return int64(max(footprint(reflect.ValueOf(obj))-freeMemory, 0))
+}
+
+// Estimates for Go's maps and interfaces.
+const (
+	minMapSlots = 8
+	boxBytes    = 48 // the value behind an interface, or the header of its map
+)
+
+// footprint estimates the bytes to which v refers. It ignores spare capacity and unexported fields, because a deletion must refund
+// what the creation was charged, although the object was stored and decoded in between.
+func footprint(v reflect.Value) (bytes int) {
+	switch v.Kind() {
+	case reflect.String:
+		return v.Len()
+	case reflect.Pointer:
+		if !v.IsNil() {
+			return int(v.Type().Elem().Size()) + footprint(v.Elem())
+		}
+	case reflect.Interface:
+		isJSON := v.Type().NumMethod() == 0 // and not a custom resource's schema
+		if isJSON && !v.IsNil() {
+			return boxBytes + footprint(v.Elem())
+		}
+	case reflect.Struct:
+		for i := range v.NumField() {
+			if field := v.Field(i); field.CanInterface() {
+				bytes += footprint(field)
+			}
+		}
+	case reflect.Slice:
+		return sliceFootprint(v)
+	case reflect.Map:
+		return mapFootprint(v)
+	}
+	return bytes
+}
+
+func sliceFootprint(v reflect.Value) int {
+	if v.Type().Elem().Kind() == reflect.Uint8 {
+		return v.Len()
+	}
+	bytes := v.Len() * int(v.Type().Elem().Size())
+	for i := range v.Len() {
+		bytes += footprint(v.Index(i))
+	}
+	return bytes
+}
+
+func mapFootprint(v reflect.Value) int {
+	if v.Len() == 0 {
+		return 0
+	}
+	slots := max(2*v.Len(), minMapSlots)
+	bytes := slots * int(v.Type().Key().Size()+v.Type().Elem().Size())
+	for key, value := range v.Seq2() {
+		bytes += footprint(key) + footprint(value)
+	}
+	return bytes
+}
