@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	admissionv1 "k8s.io/api/admissionregistration/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -91,6 +92,13 @@ func TestNoEndpointOutlastsItsPod(t *testing.T) {
 					s.Labels[fmt.Sprintf("%062d/%062d", i, i)] = ""
 				}
 			})
+		}, 0},
+		{"a policy denies the labels on a slice", func(c *cluster) {
+			c.make(&admissionv1.ValidatingAdmissionPolicy{}, `{metadata: {name: p}, spec: {matchConstraints: {resourceRules: [
+				{apiGroups: [discovery.k8s.io], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [endpointslices]}]},
+				validations: [{expression: "!('denied' in object.metadata.labels)"}]}}`)
+			c.make(&admissionv1.ValidatingAdmissionPolicyBinding{}, `{metadata: {name: p}, spec: {policyName: p, validationActions: [Deny]}}`)
+			edit(c, func(s *corev1.Service) { s.Labels = map[string]string{"denied": ""} })
 		}, 0},
 		{"pod too large for its status", func(c *cluster) { c.pad("pods", "web") }, 1},
 	} {

@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -208,7 +209,7 @@ func write(
 	}
 	for _, s := range p.update {
 		_, err := w.Update(ctx, s)
-		if errors.Is(err, apierr.ErrTooLarge) { // the slice would keep its old addresses
+		if isRefusal(err) { // the slice would keep its old addresses
 			p.remove = append(p.remove, s)
 		}
 		failed = errors.Join(failed, err)
@@ -225,6 +226,13 @@ func write(
 		}
 	}
 	return failed
+}
+
+// isRefusal reports whether a retry would fail too. A tenant can provoke that through the labels of a Service, which a webhook or
+// a policy may deny on a slice with any of these errors.
+func isRefusal(err error) bool {
+	kinds := []error{apierr.ErrTooLarge, apierr.ErrForbidden, apierr.ErrInvalid, apierr.ErrBadRequest}
+	return slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }
 
 // labelsOf returns the labels for a Service's slices: the Service's labels plus
