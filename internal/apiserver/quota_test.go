@@ -338,6 +338,13 @@ func TestQuotaLimitsTheSizeOfEvents(t *testing.T) {
 		}
 		wantsForbidden(t, put("quiet", "new", size), "may take 64 KiB")
 		wants(t, put("quiet", "new", 60<<10), nil, "")
+		labeled := &corev1.Event{ObjectMeta: metav1.ObjectMeta{Namespace: "quiet", Name: "new", Labels: map[string]string{}}}
+		labeled.InvolvedObject.Namespace = "quiet"
+		for i := range 2000 { // fewer bytes than the message, but more memory
+			labeled.Labels[fmt.Sprint(i)] = ""
+		}
+		_, err := c.update("events", labeled, "")
+		wantsForbidden(t, err, "may take 64 KiB")
 		for i := range 3 {
 			wants(t, put("demo", fmt.Sprint(i), 1), nil, "")
 		}
@@ -379,11 +386,17 @@ func TestQuotaLimitsTheMemoryOfObjects(t *testing.T) {
 		if got := usedKiB(); got < 399 || got > 402 {
 			t.Errorf("after a deletion, %d KiB are used, want about 400", got)
 		}
-		c.must(c.update("configmaps", small, ""))
+		grown := c.must(c.update("configmaps", small, "")).(*corev1.ConfigMap).DeepCopy()
+		version := grown.ResourceVersion
+		grown.ResourceVersion = ""
+		grown.TypeMeta = metav1.TypeMeta{}
+		if got := c.must(c.update("configmaps", grown, "")).GetResourceVersion(); got != version {
+			t.Errorf("an update that changes nothing has led from version %s to %s", version, got)
+		}
 	})
 }
 
-func TestQuotaOnMemoryRefusesNoStatusOfAController(t *testing.T) {
+func TestQuotaOnMemoryRefusesNoUpdateOfAController(t *testing.T) {
 	c := local(t)
 	service := c.must(c.create("services", "demo", `{metadata: {name: a, annotations: {a: `+strings.Repeat("x", 100<<10)+`}},
 		spec: {type: LoadBalancer, ports: [{port: 80}]}}`)).(*corev1.Service)
@@ -391,8 +404,16 @@ func TestQuotaOnMemoryRefusesNoStatusOfAController(t *testing.T) {
 	service.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{Hostname: strings.Repeat("x", 60)}}
 	_, err := c.update("services", service.DeepCopy(), "status")
 	wantsForbidden(t, err, "wherry.dev/object-memory")
-	_, err = c.api.As(admin).UpdateStatus(t.Context(), service)
+	service.ResourceVersion = ""
+	_, err = c.api.As(admin).UpdateStatus(t.Context(), service.DeepCopy())
 	wants(t, err, nil, "")
+	service.Finalizers = []string{"example.com/protection"}
+	_, err = c.api.As(admin).Update(t.Context(), service)
+	wants(t, err, nil, "")
+	_, err = c.api.As(admin).Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{
+		Namespace: "demo", Name: "a", Annotations: service.Annotations,
+	}})
+	wantsForbidden(t, err, "wherry.dev/object-memory")
 }
 
 func TestLocalPathCountsAsLocal(t *testing.T) {

@@ -3,9 +3,13 @@ package admission
 import (
 	"reflect"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // objectMemory is the quota resource that limits the memory of a namespace's objects when they are decoded, as controllers do with
@@ -15,9 +19,17 @@ const objectMemory corev1.ResourceName = "wherry.dev/object-memory"
 // freeMemory is the part of each object that objectMemory does not count. Ordinary objects are smaller, so their writes change no counter.
 const freeMemory = 64 << 10
 
-// excessMemory returns an object's usage of objectMemory in bytes.
+// excessMemory returns an object's usage of objectMemory in bytes, or 0 for nil.
 func excessMemory(obj api.Object) int64 {
-	return int64(max(footprint(reflect.ValueOf(obj))-freeMemory, 0))
+	if obj == nil {
+		return 0
+	}
+	bytes := footprint(reflect.ValueOf(obj)) - len(obj.GetResourceVersion()) // only stored objects have a version
+	if revision, ok := obj.(*appsv1.ControllerRevision); ok {                // its readers decode the template too
+		template, _ := rollback.RevisionTemplate(revision) // an unreadable template takes no memory
+		bytes += footprint(reflect.ValueOf(template))
+	}
+	return int64(max(bytes-freeMemory, 0))
 }
 
 // Estimates for Go's maps and interfaces.
@@ -28,7 +40,7 @@ const (
 
 // footprint estimates the bytes to which v refers. It ignores spare capacity and unexported fields, because a deletion must refund
 // what the creation was charged, although the object was stored and decoded in between.
-func footprint(v reflect.Value) (bytes int) {
+func footprint(v reflect.Value) int {
 	switch v.Kind() {
 	case reflect.String:
 		return v.Len()
@@ -42,15 +54,27 @@ func footprint(v reflect.Value) (bytes int) {
 			return boxBytes + footprint(v.Elem())
 		}
 	case reflect.Struct:
-		for i := range v.NumField() {
-			if field := v.Field(i); field.CanInterface() {
-				bytes += footprint(field)
-			}
-		}
+		return structFootprint(v)
 	case reflect.Slice:
 		return sliceFootprint(v)
 	case reflect.Map:
 		return mapFootprint(v)
+	}
+	return 0
+}
+
+func structFootprint(v reflect.Value) (bytes int) {
+	switch v.Type() {
+	case reflect.TypeFor[metav1.TypeMeta]():
+		return 0 // is not stored
+	case reflect.TypeFor[resource.Quantity]():
+		q := v.Interface().(resource.Quantity) // a copy, because String writes
+		return len(q.String())                 // may have a thousand leading zeros
+	}
+	for i := range v.NumField() {
+		if field := v.Field(i); field.CanInterface() {
+			bytes += footprint(field)
+		}
 	}
 	return bytes
 }

@@ -57,14 +57,15 @@ const maxEventBytes = 8 << 20
 // checkRoomForEvent keeps an editor from filling the store with Events, which no quota counts. Concurrent writes may exceed
 // maxEventBytes, so each Event must be small.
 func checkRoomForEvent(r *Request, e *corev1.Event) error {
-	old, isUpdate := r.Old.(*corev1.Event)
-	grows := !isUpdate || e.Size() > old.Size()
-	if !grows || r.Snapshot.Count(quotas, e.Namespace) == 0 {
+	if r.Snapshot.Count(quotas, e.Namespace) == 0 {
 		return nil
 	}
-	if excessMemory(e) > 0 {
+	if excessMemory(e) > excessMemory(r.Old) {
 		return apierr.Forbidden(eventsObject, e.Name, fmt.Errorf(
 			"an Event in a namespace with a ResourceQuota may take %d KiB of memory: shorten its message or its metadata", freeMemory>>10))
+	}
+	if old, isUpdate := r.Old.(*corev1.Event); isUpdate && e.Size() <= old.Size() {
+		return nil
 	}
 	size := 0
 	for stored := range r.Snapshot.Scan(eventsObject, e.Namespace, api.Key{}) {
@@ -197,13 +198,12 @@ func charge(r *Request, q *corev1.ResourceQuota, used map[string]int64, now, bef
 
 // isNeverRefused reports whether r may exceed the limit on a resource.
 func isNeverRefused(r *Request, name corev1.ResourceName) bool {
-	if r.Subresource != "status" {
-		return false
+	if name == objectMemory && r.User.InProcess && r.Operation == Update {
+		return true // protections depend on the updates of controllers, such as finalizers, statuses and the addresses in EndpointSlices
 	}
 	// A node may report a resize that has been taken back since; refusing the report would free nothing.
 	_, isPod := r.Object.(*corev1.Pod)
-	// Protections depend on the status of built-in objects, which tenants cannot write.
-	return isPod || name == objectMemory && r.User.InProcess
+	return isPod && r.Subresource == "status"
 }
 
 // countedResources returns the API resources whose objects a quota counts.
