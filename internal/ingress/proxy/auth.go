@@ -202,7 +202,7 @@ func (a *authenticator) authResponse() (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	res, err := transport.RoundTrip(withDialContext(req))
+	res, err := roundTrip(transport, withDialContext(req), a.sel.route.Source.Namespace)
 	if err != nil {
 		return nil, err
 	}

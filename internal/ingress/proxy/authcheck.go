@@ -72,7 +72,7 @@ func (a *authenticator) checkResponse() (*http.Response, []byte, error) {
 	})
 	ctx, cancel := context.WithTimeout(a.req.in.Context(), a.proxy.wait.auth)
 	defer cancel()
-	res, err := a.proxy.send(req.WithContext(ctx), b, method)
+	res, err := a.proxy.send(req.WithContext(ctx), b, method, a.sel.route.Source.Namespace)
 	if err != nil {
 		return nil, nil, err
 	}

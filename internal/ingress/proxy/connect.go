@@ -119,8 +119,8 @@ func (b *backend) try(connect func(*endpoint) error) (err error) {
 	return err
 }
 
-// send sends one of ingressd's own requests to a backend. A request with a body needs GetBody.
-func (p *Proxy) send(r *http.Request, b *backend, m connectMethod) (res *http.Response, err error) {
+// send sends one of ingressd's own requests to a backend, for a route of a namespace. A request with a body needs GetBody.
+func (p *Proxy) send(r *http.Request, b *backend, m connectMethod, namespace string) (res *http.Response, err error) {
 	err = b.try(func(e *endpoint) error {
 		transport, err := p.transport(e, m)
 		if err != nil {
@@ -133,7 +133,7 @@ func (p *Proxy) send(r *http.Request, b *backend, m connectMethod) (res *http.Re
 					return err
 				}
 			}
-			res, err = sendAttempt(transport, attempt) //nolint:bodyclose // the caller closes it
+			res, err = sendAttempt(transport, attempt, namespace) //nolint:bodyclose // the caller closes it
 			if !errors.Is(err, errEvicted) || r.Context().Err() != nil {
 				return err
 			}

@@ -5,10 +5,13 @@ import (
 	"io"
 	"log"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httptrace"
 	"runtime"
 	"strings"
 	"testing"
 
+	"github.com/wherry-project/wherry/internal/ingress/proxy/server"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -107,5 +110,45 @@ func TestBackendFramesAreSmall(t *testing.T) {
 	var p Proxy
 	if got := p.newTransport(routing.GRPC, nil).HTTP2.MaxReadFrameSize; got != 16<<10 {
 		t.Errorf("MaxReadFrameSize is %d, want 16 KiB", got)
+	}
+}
+
+// Without that layer, roundTrip would let a response be parsed without a turn.
+func TestEveryTransportExposesItsBackendConn(t *testing.T) {
+	b := newBed(t)
+	for _, protocol := range protocols {
+		backend := httptest.NewUnstartedServer(http.NotFoundHandler())
+		t.Cleanup(backend.Close)
+		if isTLS(protocol) {
+			backend.EnableHTTP2 = isHTTP2(protocol)
+			backend.StartTLS()
+		} else {
+			backend.Config.Protocols = new(http.Protocols)
+			backend.Config.Protocols.SetHTTP1(true)
+			backend.Config.Protocols.SetUnencryptedHTTP2(true)
+			backend.Start()
+		}
+		e := &endpoint{destination: destination{address: backend.Listener.Addr().String()}}
+		all := []*http.Transport{b.transportTo(e, connectMethod{protocol: protocol}, nil)}
+		if !isHTTP2(protocol) {
+			auth, err := b.authTransport(authPoolKey{})
+			check(t, err)
+			all = append(all, auth)
+		}
+		for i, transport := range all {
+			var isExposed bool
+			trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+				_, isExposed = layerOf[*server.BackendConn](info.Conn)
+			}}
+			r, err := http.NewRequestWithContext(httptrace.WithClientTrace(t.Context(), trace), http.MethodGet, backend.URL, nil)
+			check(t, err)
+			res, err := roundTrip(transport, withConnLease(r, protocol, "shop"), "shop")
+			check(t, err)
+			discard(res)
+			transport.CloseIdleConnections()
+			if !isExposed {
+				t.Errorf("transport %d for %s hides its BackendConn", i, protocol)
+			}
+		}
 	}
 }

@@ -68,3 +68,6 @@ func (c *drainingConn) CloseWrite() error {
 	}
 	return errors.ErrUnsupported
 }
+
+// NetConn returns the next layer.
+func (c *drainingConn) NetConn() net.Conn { return c.Conn }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/netip"
 	"slices"
 	"sync"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/base/tlsclient"
+	"github.com/wherry-project/wherry/internal/ingress/proxy/server"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -214,6 +216,31 @@ func (p *Proxy) newTransport(protocol routing.Protocol, connect dialFunc) *http.
 		}
 	}
 	return t
+}
+
+// roundTrip sends a request with a transport of newTransport. The response's header is parsed in the turns of a namespace.
+func roundTrip(t *http.Transport, r *http.Request, namespace string) (*http.Response, error) {
+	done := func() {}
+	defer func() { done() }()
+	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { // runs within RoundTrip, once for each try
+		if conn, ok := layerOf[*server.BackendConn](info.Conn); ok {
+			done()
+			done = conn.AwaitHeader(namespace)
+		}
+	}}
+	return t.RoundTrip(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
+}
+
+// layerOf returns the layer of a connection that has the type T.
+func layerOf[T net.Conn](conn net.Conn) (layer T, ok bool) {
+	for {
+		layer, ok = conn.(T)
+		outer, isWrapper := conn.(interface{ NetConn() net.Conn })
+		if ok || !isWrapper {
+			return layer, ok
+		}
+		conn = outer.NetConn()
+	}
 }
 
 func (p *Proxy) connect(

@@ -154,7 +154,7 @@ func (f *forwarder) RoundTrip(out *http.Request) (*http.Response, error) {
 		tried = append(tried, f.endpoint)
 
 		attempt, body, progress := f.newAttempt(out, method)
-		res, err := sendAttempt(transport, attempt)
+		res, err := sendAttempt(transport, attempt, f.sel.route.Source.Namespace)
 		if err != nil && errors.Is(context.Cause(attempt.Context()), errAttemptTimeout) {
 			err = errAttemptTimeout
 		}

@@ -82,6 +82,9 @@ func (c *pooledConn) Close() error {
 	return c.Conn.Close()
 }
 
+// NetConn returns the next layer.
+func (c *pooledConn) NetConn() net.Conn { return c.Conn }
+
 // connHolder keeps one connection from counting as idle. It holds only the latest, because an endpoint can make the transport
 // try any number of connections for one request.
 type connHolder struct {
@@ -91,10 +94,7 @@ type connHolder struct {
 }
 
 func (h *connHolder) hold(conn net.Conn) {
-	if secure, ok := conn.(interface{ NetConn() net.Conn }); ok {
-		conn = secure.NetConn()
-	}
-	c, ok := conn.(*pooledConn)
+	c, ok := layerOf[*pooledConn](conn)
 	if !ok {
 		return
 	}
@@ -150,9 +150,9 @@ func withConnLease(r *http.Request, protocol routing.Protocol, namespace string)
 	return r.WithContext(httptrace.WithClientTrace(context.WithValue(r.Context(), connLeaseKey{}, lease), trace))
 }
 
-// sendAttempt is t.RoundTrip, but returns errEvicted in place of the various errors that net/http has for an evicted connection.
-func sendAttempt(t *http.Transport, attempt *http.Request) (*http.Response, error) {
-	res, err := t.RoundTrip(attempt)
+// sendAttempt is roundTrip, but returns errEvicted in place of the various errors that net/http has for an evicted connection.
+func sendAttempt(t *http.Transport, attempt *http.Request, namespace string) (*http.Response, error) {
+	res, err := roundTrip(t, attempt, namespace)
 	if lease, ok := attempt.Context().Value(connLeaseKey{}).(*connLease); ok {
 		evicted := lease.gotEvicted.Swap(false)
 		if evicted && err != nil {

@@ -118,7 +118,7 @@ func (f *forwarder) mirrorTo(chosen []routing.Mirror, out *http.Request) func(bo
 			}
 			namespace := f.sel.route.Source.Namespace
 			p.mirrors.start(namespace, r, func(r *http.Request) error {
-				res, err := p.send(withConnLease(r, method.protocol, namespace), b, method)
+				res, err := p.send(withConnLease(r, method.protocol, namespace), b, method, namespace)
 				if err == nil {
 					discard(res)
 				}

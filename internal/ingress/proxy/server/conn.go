@@ -67,7 +67,7 @@ type conn struct {
 	start          string // the first bytes, up to the length of clientPreface
 	http2          atomic.Bool
 	received, sent frames
-	turn           turn
+	fields         fields
 
 	// closing is marked by evict. Once net/http serves the connection, it is marked whoever closes the socket.
 	closing
@@ -136,7 +136,6 @@ var errAmbiguous = errors.New("the length of the request is ambiguous")
 
 // Read implements net.Conn.
 func (c *conn) Read(p []byte) (int, error) {
-	c.turn.end() // net/http reads the next frame after it has processed the last
 	if c.framing.state == refused {
 		return 0, errAmbiguous
 	}
@@ -150,11 +149,10 @@ func (c *conn) Read(p []byte) (int, error) {
 		c.server.awaitMemory(c.closed)
 	}
 	c.scanReceived(p[:n])
-	if n > 0 && c.received.hasEndedLargeHeaders() {
-		c.awaitTurn()
+	if c.fields.err != nil {
+		return 0, c.fields.err
 	}
 	if c.isClosed() { // TLS may have buffered a thousand requests, which net/http would serve and no limit would count
-		c.turn.end()
 		return 0, net.ErrClosed
 	}
 	n = c.framing.scan(p[:n])
@@ -176,7 +174,6 @@ func (c *conn) Write(p []byte) (int, error) {
 
 // Close implements net.Conn.
 func (c *conn) Close() error {
-	c.turn.end()
 	err := c.Conn.Close()
 	c.server.unfinished.drop(c)
 	c.server.mu.Lock()

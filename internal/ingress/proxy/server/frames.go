@@ -28,24 +28,50 @@ type frames struct {
 	header [headerSize + 4]byte // with the error code of a reset
 	filled int                  // bytes of header
 	skip   int                  // bytes before the next header
-	block  int                  // bytes of the block of headers to which the present frame belongs
 }
 
-// scan takes the next bytes, and calls found for each frame that begins in them.
-func (f *frames) scan(p []byte, found func(kind, flags byte, stream uint32)) {
-	for len(p) > f.skip {
-		n := copy(f.header[f.filled:f.wanted()], p[f.skip:])
-		p = p[f.skip+n:]
-		f.skip = 0
+type frameHeader struct {
+	length      int // of the payload
+	kind, flags byte
+	stream      uint32
+}
+
+// scan takes the next bytes. It calls begin for each frame that begins in them. Unless headers is nil, it also passes on the payloads of
+// HEADERS and CONTINUATION frames.
+func (f *frames) scan(p []byte, begin func(frameHeader), headers *fields) {
+	if f.skip > 0 {
+		p = f.takePayload(p, headers)
+	}
+	for len(p) > 0 {
+		n := copy(f.header[f.filled:f.wanted()], p)
+		p = p[n:]
 		f.filled += n
 		if f.filled == f.wanted() {
 			f.skip = headerSize + f.length() - f.filled
 			f.filled = 0
-			f.countBlock()
-			found(f.header[3], f.header[4], binary.BigEndian.Uint32(f.header[5:])&^(1<<31))
+			begin(f.present())
+			p = f.takePayload(p, headers)
 		}
 	}
-	f.skip -= len(p)
+}
+
+// takePayload returns what follows the payload of the present frame.
+func (f *frames) takePayload(p []byte, headers *fields) []byte {
+	n := min(f.skip, len(p))
+	if frame := f.present(); headers != nil && (frame.kind == frameHeaders || frame.kind == frameContinuation) {
+		headers.scan(frame, frame.length-f.skip, p[:n])
+	}
+	f.skip -= n
+	return p[n:]
+}
+
+func (f *frames) present() frameHeader {
+	return frameHeader{
+		length: f.length(),
+		kind:   f.header[3],
+		flags:  f.header[4],
+		stream: binary.BigEndian.Uint32(f.header[5:]) &^ (1 << 31),
+	}
 }
 
 // wanted returns how many bytes of the present frame belong into header.
@@ -56,29 +82,11 @@ func (f *frames) wanted() int {
 	return headerSize
 }
 
-// hasEndedLargeHeaders reports whether the last byte has completed a frame of a large block of headers. net/http reads
-// without a buffer, so each frame ends a read.
-func (f *frames) hasEndedLargeHeaders() bool {
-	return f.filled == 0 && f.skip == 0 && f.block >= largeBlock
-}
-
-// countBlock follows the size of a block of headers, after the header of a frame has been read.
-func (f *frames) countBlock() {
-	switch f.header[3] {
-	case frameHeaders:
-		f.block = f.length()
-	case frameContinuation:
-		f.block += f.length()
-	default:
-		f.block = 0
-	}
-}
-
 func (f *frames) length() int { return int(binary.BigEndian.Uint32(f.header[:]) >> 8) }
 
 func (f *frames) errorCode() uint32 { return binary.BigEndian.Uint32(f.header[headerSize:]) }
 
-// scanReceived notes the streams that the client opens and resets.
+// scanReceived notes the streams that the client opens and resets, and checks their headers.
 func (c *conn) scanReceived(p []byte) {
 	if !c.http2.Load() {
 		n := min(len(p), len(clientPreface)-len(c.start))
@@ -89,16 +97,16 @@ func (c *conn) scanReceived(p []byte) {
 		p = p[n:]
 		c.http2.Store(true)
 	}
-	c.received.scan(p, func(kind, _ byte, stream uint32) {
-		switch kind {
+	c.received.scan(p, func(frame frameHeader) {
+		switch frame.kind {
 		case frameReset:
-			c.server.unfinished.noteReset(c, stream)
+			c.server.unfinished.noteReset(c, frame.stream)
 		case frameHeaders:
-			if excess := c.server.unfinished.add(c, stream); excess != nil {
+			if excess := c.server.unfinished.add(c, frame.stream); excess != nil {
 				_ = excess.socket.Close() // the connection's goroutine sees the error
 			}
 		}
-	})
+	}, &c.fields)
 }
 
 // scanSent notes the streams that the server ends.
@@ -106,17 +114,17 @@ func (c *conn) scanSent(p []byte) {
 	if !c.http2.Load() {
 		return
 	}
-	c.sent.scan(p, func(kind, flags byte, stream uint32) {
-		if kind == frameHeaders {
-			c.server.unfinished.confirmResets(c, stream)
+	c.sent.scan(p, func(frame frameHeader) {
+		if frame.kind == frameHeaders {
+			c.server.unfinished.confirmResets(c, frame.stream)
 		}
-		isLast := (kind == frameData || kind == frameHeaders) && flags&flagEndStream != 0
+		isLast := (frame.kind == frameData || frame.kind == frameHeaders) && frame.flags&flagEndStream != 0
 		// After a protocol error, net/http may accept a request with the same number.
-		isAborted := kind == frameReset && c.sent.errorCode() != codeProtocol
+		isAborted := frame.kind == frameReset && c.sent.errorCode() != codeProtocol
 		if isLast || isAborted {
-			c.server.unfinished.finish(c, stream)
+			c.server.unfinished.finish(c, frame.stream)
 		}
-	})
+	}, nil)
 }
 
 // unfinished bounds the HTTP/2 requests whose responses have not been sent. Handlers cannot count them: net/http holds a request

@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -132,41 +131,6 @@ func (s pausingSocket) Read(p []byte) (int, error) {
 
 // NetConn returns the socket, so that a tunnel can half-close it.
 func (s pausingSocket) NetConn() net.Conn { return s.Conn }
-
-// PauseWithClients returns a connection to a backend whose reads pause while the server frees memory. A response can take as much
-// memory as a request.
-func (s *Server) PauseWithClients(socket net.Conn) net.Conn {
-	return &backendConn{Conn: socket, closing: newClosing(), server: s}
-}
-
-type backendConn struct {
-	net.Conn
-	closing
-	server *Server
-}
-
-// Read implements net.Conn.
-func (c *backendConn) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	if n > 0 { // before net/http parses the bytes
-		c.server.awaitMemory(c.closed)
-	}
-	return n, err
-}
-
-// Close implements net.Conn.
-func (c *backendConn) Close() error {
-	c.markClosed()
-	return c.Conn.Close()
-}
-
-// CloseWrite passes on a client's half-close after an upgrade.
-func (c *backendConn) CloseWrite() error {
-	if conn, ok := c.Conn.(interface{ CloseWrite() error }); ok {
-		return conn.CloseWrite()
-	}
-	return errors.ErrUnsupported
-}
 
 // reclaim closes more and more connections until the heap is within its limit. What outlasts all connections has another cause.
 func (s *Server) reclaim(done chan struct{}) {

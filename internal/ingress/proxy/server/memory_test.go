@@ -207,7 +207,7 @@ func TestBackendPausesUntilMemoryIsFreeOrItsConnectionCloses(t *testing.T) {
 			var hasRead atomic.Bool
 			go func() {
 				_, err := c.Read(make([]byte, 1))
-				hasRead.Store(err == nil)
+				hasRead.Store((err != nil) == closes)
 			}()
 			if _, err := backend.Write([]byte{1}); err != nil {
 				t.Fatal(err)
@@ -223,7 +223,7 @@ func TestBackendPausesUntilMemoryIsFreeOrItsConnectionCloses(t *testing.T) {
 			}
 			synctest.Wait()
 			if !hasRead.Load() {
-				t.Errorf("the read still pauses; the connection is closed: %t", closes)
+				t.Errorf("the read still pauses, or has the wrong result; the connection is closed: %t", closes)
 			}
 		})
 	}

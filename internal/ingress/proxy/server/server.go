@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/connlimit"
+	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/hello"
 )
 
@@ -55,7 +56,7 @@ type Server struct {
 	streams            streams      // of the Ports
 	allStreams         atomic.Int64
 	unfinished         unfinished
-	turns              turnQueue
+	turns              keyed.Slots[string] // of BackendConns, by namespace
 	pool               connlimit.Pool
 	accepting, workers sync.WaitGroup
 
