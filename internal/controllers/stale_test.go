@@ -97,7 +97,8 @@ func TestNoEndpointOutlastsItsPod(t *testing.T) {
 			c.make(&admissionv1.ValidatingAdmissionPolicy{}, `{metadata: {name: p}, spec: {matchConstraints: {resourceRules: [
 				{apiGroups: [discovery.k8s.io], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [endpointslices]}]},
 				validations: [{expression: "!('denied' in object.metadata.labels)"}]}}`)
-			c.make(&admissionv1.ValidatingAdmissionPolicyBinding{}, `{metadata: {name: p}, spec: {policyName: p, validationActions: [Deny]}}`)
+			c.make(&admissionv1.ValidatingAdmissionPolicyBinding{}, `{metadata: {name: p},
+				spec: {policyName: p, validationActions: [Deny]}}`)
 			edit(c, func(s *corev1.Service) { s.Labels = map[string]string{"denied": ""} })
 		}, 0},
 		{"pod too large for its status", func(c *cluster) { c.pad("pods", "web") }, 1},
