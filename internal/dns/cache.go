@@ -24,7 +24,7 @@ type cache struct {
 }
 
 type cached struct {
-	msg           *dns.Msg // never changed
+	packed        []byte // unpacked, a message can take thirty times its size
 	since, expire time.Time
 }
 
@@ -43,7 +43,10 @@ func (c *cache) get(key question, now time.Time) *dns.Msg {
 		return nil
 	}
 	age := uint32(now.Sub(e.since).Seconds())
-	m := e.msg.Copy()
+	m := new(dns.Msg)
+	if m.Unpack(e.packed) != nil {
+		return nil // an upstream can still answer
+	}
 	for _, rrs := range [][]dns.RR{m.Answer, m.Ns, m.Extra} {
 		for _, rr := range rrs {
 			if h := rr.Header(); h.Rrtype != dns.TypeOPT {
@@ -63,12 +66,16 @@ func (c *cache) put(key question, m *dns.Msg, now time.Time) {
 	if m.Truncated || m.Len() > maxCacheSize {
 		return
 	}
+	packed, err := m.Pack()
+	if err != nil {
+		return
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if _, have := c.m[key]; !have && len(c.m) >= c.limit {
 		c.evictLocked(now)
 	}
-	c.m[key] = cached{msg: m, since: now, expire: now.Add(ttl)}
+	c.m[key] = cached{packed: packed, since: now, expire: now.Add(ttl)}
 }
 
 // evictLocked examines a few entries and drops the expired entries or, if none has expired, the

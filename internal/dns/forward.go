@@ -18,10 +18,6 @@ import (
 // downFor is how long an upstream that failed to answer is tried last.
 const downFor = 10 * time.Second
 
-// maxExpansion limits the bytes that the compressed names of a response take in memory. Any pod can choose who writes a response,
-// and two bytes of it can stand for a thousand.
-const maxExpansion = 512 << 10
-
 var (
 	errBusy     = errors.New("too many questions are being forwarded")
 	errInternal = errors.New("the client may not ask upstream servers")
@@ -275,7 +271,7 @@ func (f *forwarder) resolve(ctx context.Context, upstreams []*upstream, key ques
 			}
 			u.down.Store(0)
 			if m.Rcode == dns.RcodeServerFailure || m.Rcode == dns.RcodeRefused {
-				poor = m
+				poor = &dns.Msg{MsgHdr: m.MsgHdr} // its records could take a megabyte while the next upstream stalls
 				continue
 			}
 			f.cache.put(key, m, time.Now())
@@ -376,25 +372,6 @@ func readResponse(c *dns.Conn, id uint16) ([]byte, error) {
 			return raw, err
 		}
 	}
-}
-
-// expandsTooFar reports whether a message in wire format may exceed maxExpansion. It follows everything that looks like a pointer
-// to a name, and so needs no knowledge of record types. Other data rarely lead to a valid name.
-func expandsTooFar(raw []byte) bool {
-	const mark = pointer >> 8
-	total := 0
-	for at, b := range raw {
-		if b&mark != mark {
-			continue
-		}
-		if name, _, err := dns.UnpackDomainName(raw, at); err == nil {
-			total += len(name)
-		}
-		if total > maxExpansion {
-			return true
-		}
-	}
-	return false
 }
 
 // isReplyTo reports whether reply has the ID and the question of query. Any other message may be forged, and must not

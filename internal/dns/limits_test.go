@@ -1,13 +1,19 @@
 package dns
 
 import (
+	"bytes"
 	"fmt"
+	"math/rand/v2"
 	"net/netip"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/wherry-project/wherry/internal/base/liveheap"
 )
 
 func TestLongQueryIsNotUnpacked(t *testing.T) {
@@ -97,5 +103,60 @@ func TestCompressedNamesDoNotMultiplyAResponse(t *testing.T) {
 				t.Errorf("one response took %d bytes, want at most 4 MiB", took)
 			}
 		})
+	}
+}
+
+func TestInvalidNamesCountAgainstAResponse(t *testing.T) {
+	pointers := bytes.Repeat([]byte{0xc0}, 60_000) // each leads to the offset 192
+	long := bytes.Repeat(append([]byte{63}, make([]byte, 63)...), 4)
+	noise := make([]byte, 60_000)
+	rand.NewChaCha8([32]byte{}).Read(noise)
+	for _, c := range []struct {
+		name    string
+		raw     []byte
+		refused bool
+	}{
+		{"a name that is too long", slices.Concat(make([]byte, 192), long, []byte{0}, pointers), true},
+		{"a loop", pointers, true},
+		{"random data, such as signatures", noise, false},
+	} {
+		if got := expandsTooFar(c.raw); got != c.refused {
+			t.Errorf("%s: refused is %t, want %t", c.name, got, c.refused)
+		}
+	}
+}
+
+// emptyTexts returns a reply with a record that takes 16 bytes in memory for each of its n bytes.
+func emptyTexts(req *dns.Msg, n int) *dns.Msg {
+	m := new(dns.Msg).SetReply(req)
+	header := dns.RR_Header{Name: req.Question[0].Name, Rrtype: dns.TypeTXT, Class: dns.ClassINET, Ttl: 30}
+	m.Answer = []dns.RR{&dns.TXT{Hdr: header, Txt: make([]string, n)}}
+	return m
+}
+
+func TestFailureRetainsNoRecords(t *testing.T) {
+	up := newUpstream(t, func(req *dns.Msg, _ bool) *dns.Msg {
+		m := emptyTexts(req, 100)
+		m.Rcode = dns.RcodeRefused
+		return m
+	})
+	got := forwarding(t, Config{}, up).respond(t.Context(), new(dns.Msg).SetQuestion("a.test.", dns.TypeTXT), netip.Addr{})
+	if got.Rcode != dns.RcodeRefused || len(got.Answer) > 0 {
+		t.Errorf("got %s, want REFUSED without records", words(got))
+	}
+}
+
+func TestCacheHoldsNoUnpackedAnswers(t *testing.T) {
+	const entries = 1000
+	c := newCache(entries)
+	liveheap.Collect()
+	before := liveheap.Size()
+	for i := range entries {
+		name := fmt.Sprint(i, ".test.")
+		c.put(question{name: name}, emptyTexts(new(dns.Msg).SetQuestion(name, dns.TypeTXT), maxCacheSize-100), time.Now())
+	}
+	liveheap.Collect()
+	if each := (liveheap.Size() - before) / entries; len(c.m) != entries || each > 4*maxCacheSize {
+		t.Errorf("%d answers take %d bytes each, want %d of about %d", len(c.m), each, entries, maxCacheSize)
 	}
 }
