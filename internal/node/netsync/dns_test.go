@@ -14,6 +14,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
+	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -83,6 +85,20 @@ func TestPodsDoNotSearchTheIngressZone(t *testing.T) {
 		got, _ := s.ResolvConf(object[corev1.Pod](t, "{metadata: {namespace: shop}, spec: %s}", tt.spec))
 		if !strings.Contains(got, tt.want) {
 			t.Errorf("%s: the pod gets %q, want the line %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestOnlyProjectsGetResolvers(t *testing.T) {
+	s := New(Config{ResolvConf: os.DevNull, Log: slog.New(slog.DiscardHandler)})
+	s.SetCluster(nodelink.Cluster{DNS: "10.96.0.10", Domain: "cluster.local"})
+	s.view.Put(object[corev1.Namespace](t, "{metadata: {name: tenant}}"))
+	s.view.Put(object[corev1.Namespace](t, "{metadata: {name: shop, labels: {%s: shop}}}", projects.ProjectLabel))
+	for namespace, want := range map[string]bool{"shop": true, "tenant": false} {
+		pod := object[corev1.Pod](t, `{metadata: {namespace: %s, annotations: {%s: "{}"}}}`, namespace, projects.ContainerAnnotation)
+		conf, _ := s.ResolvConf(pod)
+		if got := strings.Contains(conf, network.ResolverAddress().String()); got != want {
+			t.Errorf("an annotated pod in %s gets %q; want a resolver of its own: %t", namespace, conf, want)
 		}
 	}
 }

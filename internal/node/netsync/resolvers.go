@@ -153,16 +153,19 @@ func (r *resolvers) isInternal(client netip.Addr) bool {
 	return false
 }
 
-// hasResolver reports whether a pod gets a DNS server of its own.
-func hasResolver(pod *corev1.Pod) bool { return projects.IsContainer(pod) && !pod.Spec.HostNetwork }
+// hasResolverLocked reports whether a pod gets a DNS server of its own. Any user can annotate a pod, and the server's own upstreams
+// are outside the namespace's share of the node's server.
+func (s *Syncer) hasResolverLocked(pod *corev1.Pod) bool {
+	return projects.IsContainer(pod) && !pod.Spec.HostNetwork && s.view.HoldsProject(pod.Namespace)
+}
 
 // startResolvers starts the missing servers of the pods that want selects by their UID.
 func (s *Syncer) startResolvers(ctx context.Context, want func(uid string) bool) (failed error) {
 	s.mu.Lock()
-	pods := slices.Collect(s.view.Pods())
+	pods := filter.Slice(slices.Collect(s.view.Pods()), s.hasResolverLocked)
 	s.mu.Unlock()
 	for _, pod := range pods {
-		if hasResolver(pod) && want(string(pod.UID)) {
+		if want(string(pod.UID)) {
 			failed = errors.Join(failed, s.resolvers.start(ctx, pod))
 		}
 	}
@@ -179,7 +182,7 @@ func (s *Syncer) composeNetworks(uid string) []*dns.Network {
 	if s.networks.Load() == nil {
 		var containers []netview.Container
 		for pod := range s.view.Pods() {
-			if addresses := s.addresses[string(pod.UID)]; hasResolver(pod) && len(addresses) > 0 {
+			if addresses := s.addresses[string(pod.UID)]; s.hasResolverLocked(pod) && len(addresses) > 0 {
 				containers = append(containers, describeContainer(s.cfg.Instances, pod, addresses))
 			}
 		}

@@ -23,6 +23,9 @@ func networkOf(namespace, label string) networkKey {
 	return networkKey{namespace, label}
 }
 
+// HoldsProject reports whether an administrator has made a namespace a Compose project's.
+func (v *View) HoldsProject(namespace string) bool { return holdsProject(v.namespaces[namespace]) }
+
 func holdsProject(n *corev1.Namespace) bool { return n != nil && projects.HoldsProject(n) }
 
 // mayJoin reports whether the pods and Services of a namespace count in a network. Any user can label a pod, so an administrator must
