@@ -116,7 +116,7 @@ func TestInvalidNamesCountAgainstAResponse(t *testing.T) {
 		raw     []byte
 		refused bool
 	}{
-		{"a name that is too long", slices.Concat(make([]byte, 192), long, []byte{0}, pointers), true},
+		{"a name that is too long", slices.Concat(make([]byte, 192), long, []byte{0}, pointers[:10_000]), true},
 		{"a loop", pointers, true},
 		{"random data, such as signatures", noise, false},
 	} {

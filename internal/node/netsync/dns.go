@@ -133,7 +133,7 @@ func (s *Syncer) ResolvConf(pod *corev1.Pod) (string, []string) {
 	s.mu.Lock()
 	cfg := dns.PodConfig{Policy: dns.Policy(pod.Spec.DNSPolicy), HostNetwork: pod.Spec.HostNetwork,
 		Namespace: pod.Namespace, Domain: s.cluster.Domain, Servers: s.dnsAddressesLocked(), IngressZone: s.view.IngressZone()}
-	hasResolver := s.hasResolverLocked(pod)
+	usesOwnServer := hasResolver(s.view, pod)
 	s.mu.Unlock()
 	if c := pod.Spec.DNSConfig; c != nil {
 		cfg.Nameservers = c.Nameservers
@@ -142,7 +142,7 @@ func (s *Syncer) ResolvConf(pod *corev1.Pod) (string, []string) {
 			cfg.Options = append(cfg.Options, dns.Option{Name: o.Name, Value: o.Value})
 		}
 	}
-	if hasResolver {
+	if usesOwnServer {
 		conf, warnings := dns.ForContainer(network.ResolverAddress(), cfg, s.cfg.nodeResolvConf())
 		return conf.String(), warnings
 	}

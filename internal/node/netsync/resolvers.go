@@ -153,16 +153,16 @@ func (r *resolvers) isInternal(client netip.Addr) bool {
 	return false
 }
 
-// hasResolverLocked reports whether a pod gets a DNS server of its own. Any user can annotate a pod, and the server's own upstreams
+// hasResolver reports whether a pod gets a DNS server of its own. Any user can annotate a pod, and the server's own upstreams
 // are outside the namespace's share of the node's server.
-func (s *Syncer) hasResolverLocked(pod *corev1.Pod) bool {
-	return projects.IsContainer(pod) && !pod.Spec.HostNetwork && s.view.HoldsProject(pod.Namespace)
+func hasResolver(view *netview.View, pod *corev1.Pod) bool {
+	return projects.IsContainer(pod) && !pod.Spec.HostNetwork && view.HoldsProject(pod.Namespace)
 }
 
 // startResolvers starts the missing servers of the pods that want selects by their UID.
 func (s *Syncer) startResolvers(ctx context.Context, want func(uid string) bool) (failed error) {
 	s.mu.Lock()
-	pods := filter.Slice(slices.Collect(s.view.Pods()), s.hasResolverLocked)
+	pods := filter.Slice(slices.Collect(s.view.Pods()), func(pod *corev1.Pod) bool { return hasResolver(s.view, pod) })
 	s.mu.Unlock()
 	for _, pod := range pods {
 		if want(string(pod.UID)) {
@@ -182,7 +182,7 @@ func (s *Syncer) composeNetworks(uid string) []*dns.Network {
 	if s.networks.Load() == nil {
 		var containers []netview.Container
 		for pod := range s.view.Pods() {
-			if addresses := s.addresses[string(pod.UID)]; s.hasResolverLocked(pod) && len(addresses) > 0 {
+			if addresses := s.addresses[string(pod.UID)]; hasResolver(s.view, pod) && len(addresses) > 0 {
 				containers = append(containers, describeContainer(s.cfg.Instances, pod, addresses))
 			}
 		}
