@@ -20,6 +20,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/base/grpcbuffers"
 	"github.com/wherry-project/wherry/internal/base/outbound"
 	"github.com/wherry-project/wherry/internal/cluster/member"
 	"github.com/wherry-project/wherry/internal/cluster/membercmd"
@@ -32,6 +33,7 @@ var version = "unknown"
 
 func main() {
 	net.DefaultResolver = outbound.Resolver()
+	grpcbuffers.Install()
 	ctx, stop := daemon.Signals(context.Background())
 	err := command().ExecuteContext(ctx)
 	stop()

@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/base/grpcbuffers"
 	"github.com/wherry-project/wherry/internal/base/outbound"
 	"github.com/wherry-project/wherry/internal/node/host"
 	"github.com/wherry-project/wherry/internal/node/membership"
@@ -28,6 +29,7 @@ var version = "unknown"
 
 func main() {
 	net.DefaultResolver = outbound.Resolver()
+	grpcbuffers.Install()
 	ctx, stop := daemon.Signals(context.Background())
 	err := command().ExecuteContext(ctx)
 	stop()

@@ -63,6 +63,8 @@ func newTunnel(se *session) (*tunnel, error) {
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: openTimeout}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)),
 		grpc.WithMaxHeaderListSize(maxTrailer),
+		grpc.WithStaticStreamWindowSize(bytestream.StreamWindow),
+		grpc.WithStaticConnWindowSize(bytestream.ConnWindow),
 		grpc.WithReadBufferSize(0), // the bytes are in memory already
 		grpc.WithDisableServiceConfig(),
 		grpc.WithDisableRetry(),

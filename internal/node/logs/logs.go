@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
@@ -34,7 +35,7 @@ type Options struct {
 
 const (
 	readSize  = 64 << 10
-	writeSize = 32 << 10
+	writeSize = bytestream.MaxChunk // a write becomes one message
 )
 
 // errLimit ends a copy that has reached Options.Limit.

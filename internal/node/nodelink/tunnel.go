@@ -37,6 +37,8 @@ func (se *session) serveTunnel(ctx context.Context) {
 		grpc.UnknownServiceHandler(unknownMethod),
 		grpc.MaxConcurrentStreams(maxCalls),
 		grpc.MaxRecvMsgSize(maxRequest),
+		grpc.StaticStreamWindowSize(bytestream.StreamWindow),
+		grpc.StaticConnWindowSize(bytestream.ConnWindow),
 		grpc.ReadBufferSize(0), // the bytes are in memory already
 		grpc.WaitForHandlers(true),
 	)
