@@ -34,6 +34,7 @@ spec:
     count/horizontalpodautoscalers.autoscaling: "10"
     count/cronjobs.batch: "5"
     count/jobs.batch: "30"
+    count/podcertificaterequests.certificates.k8s.io: "20"
     count/leases.coordination.k8s.io: "10"
     count/ingresses.networking.k8s.io: "10"
     count/networkpolicies.networking.k8s.io: "10"

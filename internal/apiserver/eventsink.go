@@ -22,7 +22,7 @@ const eventBytes = 256 << 10
 
 // PutEvents creates and updates Events in batches, so that each Event does not
 // cost its own Raft entry. It takes ownership of the objects. An event that
-// cannot be stored (its namespace is missing or terminating, it is invalid, or
+// cannot be stored (its namespace is missing, terminating or full, it is invalid, or
 // its name belongs to another object's event) is dropped and reported in the
 // error; the remaining events are stored.
 func (d *Direct) PutEvents(ctx context.Context, events []*corev1.Event) error {
@@ -138,11 +138,14 @@ func (s *storeWriter) putEvents(ctx context.Context, node string, batch []*api.R
 		refused = nil
 		tries++
 		places := map[string]bool{}
+		noRoom := checkRoomForEvents(snap, batch)
 		for _, r := range batch {
 			change, err := putEvent(snap, node, r)
 			switch {
 			case err != nil:
 				refused = append(refused, err)
+			case change != nil && change.If.Absent && noRoom[r.Namespace] != nil:
+				refused = append(refused, noRoom[r.Namespace])
 			case change != nil:
 				c.Changes = append(c.Changes, *change)
 				places[r.Namespace] = true
@@ -159,6 +162,17 @@ func (s *storeWriter) putEvents(ctx context.Context, node string, batch []*api.R
 		return err == nil, err
 	})
 	return refused, err
+}
+
+// checkRoomForEvents checks each namespace of a batch once. A tenant can cause Events without end, by replacing its objects.
+func checkRoomForEvents(snap *store.Snapshot, batch []*api.Record) map[string]error {
+	errs := map[string]error{}
+	for _, r := range batch {
+		if _, checked := errs[r.Namespace]; !checked {
+			errs[r.Namespace] = admission.CheckRoomForEvents(snap, r.Namespace)
+		}
+	}
+	return errs
 }
 
 // putEvent returns the change that writes an event, or nil if the event is

@@ -28,6 +28,10 @@ const (
 	maxCostlyEntries = 500
 )
 
+// controllerEntries is the room in an object's metadata that only controllers may use, for finalizers and the like. They need a limit
+// too, because a ReplicaSet collects all annotations that its Deployment has ever had.
+const controllerEntries = 100
+
 // maxSelectorEntries limits the labels, expressions and values in all label selectors of an object.
 const maxSelectorEntries = 1000
 
@@ -39,7 +43,8 @@ const serviceLabels = "metadata.labels"
 
 func entryLimit(path string) int {
 	switch path[strings.LastIndex(path, ".")+1:] {
-	case "containers", "initContainers", "ephemeralContainers", "volumes", "volumeMounts", "volumeClaimTemplates", "tolerations", "metrics":
+	case "containers", "initContainers", "ephemeralContainers", "volumes", "volumeMounts", "volumeClaimTemplates", "tolerations", "metrics",
+		"sources":
 		return maxCostlyEntries
 	}
 	if path == serviceLabels {
@@ -69,15 +74,18 @@ func checkLengths(r *admission.Request) error {
 	return checkListLengths(r)
 }
 
-// checkMetadataLengths limits the entries that controllers hold when they decode all objects of a namespace. The controllers
-// themselves, whose service accounts are in kube-system, must always be able to add an entry.
+// checkMetadataLengths limits the entries that controllers hold when they decode all objects of a namespace.
 func checkMetadataLengths(r *admission.Request) error {
 	n := metadataEntries(r.Object)
-	if n <= maxEntries || n <= metadataEntries(r.Old) || strings.HasPrefix(r.User.Name, "system:serviceaccount:kube-system:") {
+	limit := maxEntries
+	if r.User.InProcess {
+		limit += controllerEntries
+	}
+	if n <= limit || n <= metadataEntries(r.Old) {
 		return nil
 	}
 	const format = "has %d labels, annotations, finalizers, owners and field managers in all, and the limit is %d; remove some"
-	return invalid(r, field.ErrorList{field.Forbidden(field.NewPath("metadata"), fmt.Sprintf(format, n, maxEntries))})
+	return invalid(r, field.ErrorList{field.Forbidden(field.NewPath("metadata"), fmt.Sprintf(format, n, limit))})
 }
 
 // metadataEntries returns 0 for nil.

@@ -1,14 +1,17 @@
 package apiserver_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
 	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -123,5 +126,19 @@ func TestLongValuesDoNotMultiplyErrors(t *testing.T) {
 	message := fmt.Sprint(err)
 	if !strings.Contains(message, "Only one reference can have Controller") || len(message) > 1<<20 {
 		t.Errorf("the error has %d bytes: %.100s; want a refusal of the owners in at most 1 MiB", len(message), message)
+	}
+}
+
+func TestControllersHaveLimitedRoomInMetadata(t *testing.T) {
+	c := local(t)
+	for n, want := range map[int]error{5050: nil, 5101: apierr.ErrInvalid} {
+		m := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: fmt.Sprint(n), Annotations: map[string]string{}}}
+		for i := range n {
+			m.Annotations[fmt.Sprint(i)] = ""
+		}
+		controller := api.User{Name: "system:serviceaccount:kube-system:deployment-controller", Groups: admin.Groups}
+		if _, err := c.api.As(controller).Create(t.Context(), m); !errors.Is(err, want) {
+			t.Errorf("%d annotations: got %.200v, want %v", n, err, want)
+		}
 	}
 }

@@ -336,6 +336,13 @@ func TestQuotaLimitsTheSizeOfEvents(t *testing.T) {
 		for _, name := range []string{"new", "small"} {
 			wantsForbidden(t, put("demo", name, 100), "8 MiB of Events")
 		}
+		for namespace, want := range map[string]error{"demo": apierr.ErrForbidden, "quiet": nil} {
+			own := &corev1.Event{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "own"}}
+			own.InvolvedObject.Namespace = namespace
+			if err := c.api.As(admin).PutEvents(t.Context(), []*corev1.Event{own}); !errors.Is(err, want) {
+				t.Errorf("an Event of Wherry in %s: got %v, want %v", namespace, err, want)
+			}
+		}
 		wantsForbidden(t, put("quiet", "new", size), "may take 64 KiB")
 		wants(t, put("quiet", "new", 60<<10), nil, "")
 		labeled := &corev1.Event{ObjectMeta: metav1.ObjectMeta{Namespace: "quiet", Name: "new", Labels: map[string]string{}}}

@@ -67,14 +67,22 @@ func checkRoomForEvent(r *Request, e *corev1.Event) error {
 	if old, isUpdate := r.Old.(*corev1.Event); isUpdate && e.Size() <= old.Size() {
 		return nil
 	}
+	return CheckRoomForEvents(r.Snapshot, e.Namespace)
+}
+
+// CheckRoomForEvents returns an error if a namespace has a quota and too many Events.
+func CheckRoomForEvents(s *store.Snapshot, namespace string) error {
+	if s.Count(quotas, namespace) == 0 {
+		return nil
+	}
 	size := 0
-	for stored := range r.Snapshot.Scan(eventsObject, e.Namespace, api.Key{}) {
+	for stored := range s.Scan(eventsObject, namespace, api.Key{}) {
 		size += stored.Len()
 	}
 	if size < maxEventBytes {
 		return nil
 	}
-	return apierr.Forbidden(eventsObject, e.Name, fmt.Errorf(
+	return apierr.Forbidden(eventsObject, "", fmt.Errorf(
 		"a namespace with a ResourceQuota may have %d MiB of Events: delete some, or wait until they expire", maxEventBytes>>20))
 }
 
