@@ -41,6 +41,7 @@ type gauge struct {
 
 // trash holds deleted volumes. local.Trash provides it.
 type trash interface {
+	Collect() error
 	Purgeable(now time.Time) (int64, error)
 	Relieve(now time.Time) error
 }
@@ -186,6 +187,9 @@ func (w *watch) collect(ctx context.Context, g gauge, l level) (level, error) {
 			l, err := g.read()
 			return err != nil || l.available >= l.threshold+l.threshold/5
 		}))
+	}
+	if g.trash != nil {
+		w.warn("collect the trash failed", g.trash.Collect())
 	}
 	return g.read()
 }

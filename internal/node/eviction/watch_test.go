@@ -18,6 +18,7 @@ import (
 type model struct {
 	*testing.T
 	free, garbage, trash int64
+	worthless            int64 // further trash
 	pods                 []usage
 	// stuck means that evicted pods do not end. measured is called when the pods have been measured.
 	stuck    bool
@@ -54,6 +55,12 @@ func newModel(t *testing.T, pods ...usage) *model {
 	return m
 }
 
+func (m *model) Collect() error {
+	m.free += m.worthless
+	m.worthless = 0
+	return nil
+}
+
 func (m *model) Purgeable(time.Time) (int64, error) { return m.trash * mib, nil }
 
 func (m *model) Relieve(time.Time) error {
@@ -83,6 +90,15 @@ func (m *model) check(after time.Duration, steps, condition string) {
 	if got := strings.Join(m.steps, " "); got != steps || string(c.Status)+" "+c.Message != condition {
 		m.Errorf("steps %q, condition %s %s; want %q, %s", got, c.Status, c.Message, steps, condition)
 	}
+}
+
+func TestWorthlessTrashGoesBeforeAnyPod(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		m := newModel(t, using("over", 0, 0, 30))
+		m.free = 90
+		m.worthless = 50
+		m.check(checkEvery, "", "False fine")
+	})
 }
 
 func TestOrder(t *testing.T) {

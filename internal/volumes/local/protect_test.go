@@ -113,6 +113,21 @@ func TestFullDiskPurgesProtectedData(t *testing.T) {
 	b.wantRemoved("photos: " + string(SpaceForNode))
 }
 
+func TestCollectPurgesOnlyWorthlessData(t *testing.T) {
+	b, disk := protectingBed(t)
+	b.trashed("photos", 20, 20)
+	b.trashed("scratch", 20, 20)
+	b.no(b.d.Trash.Collect())
+	b.wantRemoved() // no space is missing
+	b.no(os.WriteFile(filepath.Join(disk, "log"), make([]byte, 55*mib), 0o600))
+	b.no(b.d.Trash.Collect())
+	b.wantRemoved("scratch: " + string(SpaceForNode))
+	b.no(os.WriteFile(filepath.Join(disk, "more"), make([]byte, 20*mib), 0o600))
+	b.backdate(3*day, trashDir, "photos", aboutFile)
+	b.no(b.d.Trash.Collect())
+	b.wantRemoved()
+}
+
 func TestTinyDataStayAndBlockNothing(t *testing.T) {
 	b, _ := protectingBed(t)
 	b.d.o.MarginPercent = 10

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/base/writable"
 )
 
@@ -181,9 +182,25 @@ func (t *Trash) Purgeable(now time.Time) (size int64, err error) {
 	return size, err
 }
 
-// withPurgeable calls do if the node lacks need bytes. Volumes that would provide less than a hundredth of the missing space are
-// not worth their loss.
+// Collect is like Relieve, but purges only volumes that nobody would miss, whatever their age and size. No quota counts these volumes,
+// so they must go before any pod is evicted.
+func (t *Trash) Collect() error {
+	return t.withShortage(func(trash []Stored, need int64) error {
+		return t.space.purgeFor(filter.Slice(trash, t.space.isWorthless), need, SpaceForNode)
+	})
+}
+
+// withPurgeable is withShortage without the newest volumes. Volumes that would provide less than a hundredth of the missing space are
+// not worth their loss either.
 func (t *Trash) withPurgeable(now time.Time, do func(trash []Stored, need int64) error) error {
+	return t.withShortage(func(trash []Stored, need int64) error {
+		spared := func(v Stored) bool { return v.Size < need/100 || now.Sub(v.At).Abs() < minStay }
+		return do(slices.DeleteFunc(trash, spared), need)
+	})
+}
+
+// withShortage calls do if the node lacks need bytes.
+func (t *Trash) withShortage(do func(trash []Stored, need int64) error) error {
 	if err := t.directory.ready(); errors.Is(err, ErrNoDirectory) {
 		return nil
 	} else if err != nil {
@@ -198,9 +215,7 @@ func (t *Trash) withPurgeable(now time.Time, do func(trash []Stored, need int64)
 	if err != nil || disk.free >= 0 {
 		return err
 	}
-	need := -disk.free
-	spared := func(v Stored) bool { return v.Size < need/100 || now.Sub(v.At).Abs() < minStay }
-	return do(slices.DeleteFunc(trash, spared), need)
+	return do(trash, -disk.free)
 }
 
 // adjust shifts the deletion times if the clock has jumped or noded has been down since the last Sweep, so that neither
