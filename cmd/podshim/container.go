@@ -176,11 +176,12 @@ func (s *server) await(c *container, ended <-chan syscall.WaitStatus) {
 	close(c.cleaned)
 }
 
-// cleanContainer removes a container's cgroup and libcontainer's state.
+// cleanContainer removes a container's cgroup and libcontainer's state, and trims its record.
 func (s *server) cleanContainer(c *container) {
 	err := s.pod.Cgroups.Kill(c.cgroup, stopTimeout)
 	err = errors.Join(err, s.pod.Cgroups.Remove(c.cgroup))
 	err = errors.Join(err, os.RemoveAll(filepath.Join(shim.StateRoot(s.pod.RunDir), shim.StateID(s.pod.ID, c.id))))
+	err = errors.Join(err, shim.TrimRecord(c.dir))
 	if err != nil { // noded retries when it removes the pod
 		os.Stderr.WriteString("podshim: clean up container " + c.id + ": " + err.Error() + "\n")
 	}

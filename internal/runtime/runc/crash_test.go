@@ -168,6 +168,32 @@ func TestExitWhileNodedIsDeadIsFound(t *testing.T) {
 	}
 }
 
+func TestEndedContainerLeavesASmallRecord(t *testing.T) {
+	cfg := newConfig(t)
+	r := mustOpen(t, cfg)
+	if _, err := r.StartSandbox(t.Context(), runtime.SandboxConfig{ID: "p"}); err != nil {
+		t.Fatal(err)
+	}
+	config := ctr(t, "c", "count", "1", "1")
+	config.Env = append(config.Env, "LARGE="+strings.Repeat("x", 100<<10))
+	if _, err := r.StartContainer(t.Context(), "p", config); err != nil {
+		t.Fatal(err)
+	}
+	testkit.Eventually(t, patience, func() error {
+		record, err := shim.ReadRecord(shim.ContainerDir(filepath.Join(cfg.StateDir, "p"), "c"))
+		if size := len(record.Create.Launch.Config); size > 10<<10 {
+			return fmt.Errorf("the configuration has %d bytes", size)
+		}
+		return err
+	})
+	r.Close()
+	r = mustOpen(t, cfg)
+	defer r.Close()
+	if c := findContainer(t, r, "p", "c"); c.State != runtime.Exited || c.ExitCode != 0 || c.Name != config.Name {
+		t.Errorf("after a restart of noded: %+v", c)
+	}
+}
+
 func TestCloseJoinsAll(t *testing.T) {
 	testkit.Leaks(t)
 	cfg := newConfig(t)

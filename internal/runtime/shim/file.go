@@ -20,6 +20,31 @@ func WriteRecord(dir string, r Record) error {
 	return WriteFile(filepath.Join(dir, recordFile), r, false)
 }
 
+// maxEndedRecord is the size above which TrimRecord rewrites a record.
+const maxEndedRecord = 64 << 10
+
+// TrimRecord removes large variables and arguments from the Record of a container that has ended. Only execs need them, and a pod's
+// init containers could leave 2 MiB each on the disk, outside the pod's limits.
+func TrimRecord(dir string) error {
+	if info, err := os.Stat(filepath.Join(dir, recordFile)); err != nil || info.Size() <= maxEndedRecord {
+		return err
+	}
+	r, err := ReadRecord(dir)
+	if err != nil {
+		return err
+	}
+	var config map[string]json.RawMessage
+	if err := json.Unmarshal(r.Create.Launch.Config, &config); err != nil {
+		return err
+	}
+	delete(config, "env")
+	delete(config, "args")
+	if r.Create.Launch.Config, err = json.Marshal(config); err != nil {
+		return err
+	}
+	return WriteRecord(dir, r)
+}
+
 // ReadRecord returns the Record in a container's directory; fs.ErrNotExist
 // if the container never started.
 func ReadRecord(dir string) (Record, error) {
