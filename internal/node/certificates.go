@@ -150,7 +150,7 @@ func (p podCertificates) request(
 		return fmt.Errorf("the Node or the service account %q is missing", pod.Spec.ServiceAccountName)
 	}
 	if c.Next.Key == "" { // further attempts keep the key: an RSA key takes seconds
-		if err := c.Next.generate(want.KeyType); err != nil {
+		if err := p.generateKey(ctx, &c.Next, pod.Namespace, want.KeyType); err != nil {
 			return err
 		}
 	}
@@ -188,6 +188,16 @@ func (p podCertificates) request(
 		c.Next.Asked = p.tokens.now().Round(0)
 	}
 	return err
+}
+
+// generateKey makes one key at a time for each namespace, because no pod's limit covers the processor time.
+func (p podCertificates) generateKey(ctx context.Context, k *nextKey, namespace, keyType string) error {
+	unlock, err := p.tokens.generating.Lock(ctx, namespace)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	return k.generate(keyType)
 }
 
 // generate makes a key and its request.

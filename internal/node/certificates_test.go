@@ -262,3 +262,18 @@ func TestKeyTypes(t *testing.T) {
 		}
 	}
 }
+
+func TestKeysOfANamespaceAreGeneratedInTurn(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		p := podCertificates{tokens: newTokens(nil, nil)}
+		unlock, _ := p.tokens.generating.TryLock("greedy")
+		defer unlock()
+		for namespace, want := range map[string]error{"shop": nil, "greedy": context.DeadlineExceeded} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			defer cancel()
+			if err := p.generateKey(ctx, &nextKey{}, namespace, "ED25519"); !errors.Is(err, want) {
+				t.Errorf("a key for %s: got %v, want %v", namespace, err, want)
+			}
+		}
+	})
+}

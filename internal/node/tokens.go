@@ -16,6 +16,7 @@ import (
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
 )
@@ -62,6 +63,8 @@ type tokens struct {
 	ask  tokenRequester
 	file *checkpoint.Store // nil keeps tokens in memory only
 	now  func() time.Time
+
+	generating keyed.Locks // by namespace, while the key of a certificate is generated
 
 	mu           sync.Mutex
 	held         map[tokenName]heldToken

@@ -40,10 +40,13 @@ type Files struct {
 // entrySize is about the memory that the kernel needs for a file or directory, in bytes.
 const entrySize = 1 << 10
 
+// blockSize is the space that even a small file or directory takes on a disk, in bytes.
+const blockSize = 4 << 10
+
 // shortPath is a length up to which a tmpfs needs no page for the link to a file.
 const shortPath = 100
 
-// Size returns the total size of the added files, in bytes, with entrySize for each element of their paths.
+// Size returns the total size of the added files, in bytes, with entrySize or blockSize for each element of their paths.
 func (f *Files) Size() int { return f.size }
 
 // MemorySize returns the bytes of memory that the files take: whole pages, entries and the links to them. It is 0 unless Memory is set.
@@ -68,7 +71,11 @@ func (f *Files) Add(path string, data []byte, mode uint32) {
 	f.files[path] = file{data: unique.Make(string(data)), mode: os.FileMode(mode) & os.ModePerm}
 	entries := strings.Count(path, "/") + 1
 	f.entries += entries
-	f.size += len(data) + entrySize*entries
+	overhead := blockSize
+	if f.Memory {
+		overhead = entrySize
+	}
+	f.size += len(data) + overhead*entries
 	f.pages += (len(data) + os.Getpagesize() - 1) / os.Getpagesize()
 	if len(path) > shortPath {
 		f.pages++
@@ -170,11 +177,11 @@ func (f *Files) checkRoom(dir string) error {
 	return nil
 }
 
-// sizeOfSet returns the bytes of the files in dir, with entrySize for each file and directory.
+// sizeOfSet returns the bytes of the files in dir, with blockSize for each file and directory.
 func sizeOfSet(dir string) (int64, error) {
 	var size int64
 	err := filepath.WalkDir(dir, func(_ string, d os.DirEntry, err error) error {
-		size += entrySize
+		size += blockSize
 		if err != nil || d.IsDir() {
 			return err
 		}

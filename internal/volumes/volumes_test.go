@@ -428,10 +428,11 @@ func TestSameFilesAreNotTouched(t *testing.T) {
 }
 
 func TestEmptyFilesHaveASize(t *testing.T) {
-	var f Files
-	f.Add("empty", nil, 0o600)
-	f.Add("a/b/empty", nil, 0o600)
-	if got := f.Size(); got != 4<<10 {
-		t.Errorf("two files and two directories count as %d bytes, want 4 KiB", got)
+	for want, f := range map[int]*Files{4 << 10: {Memory: true}, 16 << 10: {}} {
+		f.Add("empty", nil, 0o600)
+		f.Add("a/b/empty", nil, 0o600)
+		if got := f.Size(); got != want {
+			t.Errorf("in memory: %t; two files and two directories count as %d bytes, want %d", f.Memory, got, want)
+		}
 	}
 }

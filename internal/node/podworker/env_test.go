@@ -125,7 +125,7 @@ func TestFilesOfVolumesAreBounded(t *testing.T) {
 		pod.Spec.Volumes = list
 		mountAll(pod)
 		w, cl := lone(t, pod)
-		cl.maps["demo/big"] = &corev1.ConfigMap{Data: map[string]string{"k": strings.Repeat("x", 1023<<10)}}
+		cl.maps["demo/big"] = &corev1.ConfigMap{Data: map[string]string{"k": strings.Repeat("x", 1020<<10)}}
 		err := w.volumes.apply(t.Context(), w.record)
 		if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q : the pod's", name)) {
 			t.Errorf("want an error that names volume %s, got %v", name, err)

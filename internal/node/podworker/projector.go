@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
@@ -67,14 +68,30 @@ func (j projector) configMapFiles(
 	if !ok {
 		return unless(optional, messages.MissingConfig(messages.ConfigMap, name))
 	}
+	return j.keyed(f, selectedData(cm, items), items, all, optional, "config")
+}
+
+// selectedData returns the keys of a ConfigMap that items name, or all keys if there are no items. Hundreds of a pod's sources can
+// each name one key of a large ConfigMap.
+func selectedData(cm *corev1.ConfigMap, items []corev1.KeyToPath) map[string][]byte {
 	data := map[string][]byte{}
-	for k, v := range cm.Data {
-		data[k] = []byte(v)
+	if len(items) == 0 {
+		for key, text := range cm.Data {
+			data[key] = []byte(text)
+		}
+		maps.Copy(data, cm.BinaryData)
 	}
-	for k, v := range cm.BinaryData {
-		data[k] = v
+	for _, item := range items {
+		if _, isCopied := data[item.Key]; isCopied {
+			continue
+		}
+		if value, ok := cm.BinaryData[item.Key]; ok {
+			data[item.Key] = value
+		} else if text, ok := cm.Data[item.Key]; ok {
+			data[item.Key] = []byte(text)
+		}
 	}
-	return j.keyed(f, data, items, all, optional, "config")
+	return data
 }
 
 func (j projector) secretFiles(
