@@ -138,13 +138,14 @@ func (s *storeWriter) putEvents(ctx context.Context, node string, batch []*api.R
 		refused = nil
 		tries++
 		places := map[string]bool{}
-		noRoom := checkRoomForEvents(snap, batch)
+		noRoom := fullNamespaces(snap, batch)
 		for _, r := range batch {
 			change, err := putEvent(snap, node, r)
+			isNew := change != nil && change.If.Absent
 			switch {
 			case err != nil:
 				refused = append(refused, err)
-			case change != nil && change.If.Absent && noRoom[r.Namespace] != nil:
+			case isNew && noRoom[r.Namespace] != nil:
 				refused = append(refused, noRoom[r.Namespace])
 			case change != nil:
 				c.Changes = append(c.Changes, *change)
@@ -164,8 +165,9 @@ func (s *storeWriter) putEvents(ctx context.Context, node string, batch []*api.R
 	return refused, err
 }
 
-// checkRoomForEvents checks each namespace of a batch once. A tenant can cause Events without end, by replacing its objects.
-func checkRoomForEvents(snap *store.Snapshot, batch []*api.Record) map[string]error {
+// fullNamespaces has an error for each namespace of a batch that has no room for Events. A tenant can cause Events without end,
+// by replacing its objects.
+func fullNamespaces(snap *store.Snapshot, batch []*api.Record) map[string]error {
 	errs := map[string]error{}
 	for _, r := range batch {
 		if _, checked := errs[r.Namespace]; !checked {

@@ -64,6 +64,8 @@ func TestLongListsAreRefused(t *testing.T) {
 			list(1, container) + "}}", ""},
 		{"mounts", "pods", "containers: [{name: a, image: a, volumeMounts: " + list(501, "{name: v, mountPath: /%d}") + "}]",
 			"spec.containers[*].volumeMounts: Forbidden"},
+		{"projected sources", "pods", "containers: " + list(1, container) + ", volumes: [{name: v, projected: {sources: " +
+			list(501, "{configMap: {name: c%d}}") + "}}]", "spec.volumes[*].projected.sources: Forbidden"},
 		{"placement at the limit", "pods", placed(500), ""},
 		{"placement", "pods", placed(501), "topologySpreadConstraints have 1001 entries"},
 		{"placement in a template", "jobs.batch", "template: {spec: {" + placed(501) + "}}", "topologySpreadConstraints have 1001 entries"},

@@ -38,8 +38,9 @@ const (
 	boxBytes    = 48 // the value behind an interface, or the header of its map
 )
 
-// footprint estimates the bytes to which v refers. It ignores spare capacity and unexported fields, because a deletion must refund
-// what the creation was charged, although the object was stored and decoded in between.
+// footprint estimates the bytes to which v refers. It ignores spare capacity and unexported fields, because a deletion should refund
+// what the creation was charged, although the object was stored and decoded in between. The periodic recount corrects the rest,
+// such as the marks of a deletion.
 func footprint(v reflect.Value) int {
 	switch v.Kind() {
 	case reflect.String:

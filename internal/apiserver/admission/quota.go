@@ -39,7 +39,7 @@ func chargeQuotas(r *Request) ([]store.Change, error) {
 		return nil, nil
 	}
 	if e, isEvent := r.Object.(*corev1.Event); isEvent {
-		return nil, checkRoomForEvent(r, e)
+		return nil, admitEvent(r, e)
 	}
 	q, isQuota := r.Object.(*corev1.ResourceQuota)
 	changes, err := changeUsage(r, r.Object.GetNamespace())
@@ -54,13 +54,14 @@ func chargeQuotas(r *Request) ([]store.Change, error) {
 // maxEventBytes is the size of its Events from which a namespace with a quota can add no more.
 const maxEventBytes = 8 << 20
 
-// checkRoomForEvent keeps an editor from filling the store with Events, which no quota counts. Concurrent writes may exceed
+// admitEvent keeps an editor from filling the store with Events, which no quota counts. Concurrent writes may exceed
 // maxEventBytes, so each Event must be small.
-func checkRoomForEvent(r *Request, e *corev1.Event) error {
+func admitEvent(r *Request, e *corev1.Event) error {
 	if r.Snapshot.Count(quotas, e.Namespace) == 0 {
 		return nil
 	}
-	if excessMemory(e) > excessMemory(r.Old) {
+	growsBeyondFreeMemory := excessMemory(e) > excessMemory(r.Old)
+	if growsBeyondFreeMemory {
 		return apierr.Forbidden(eventsObject, e.Name, fmt.Errorf(
 			"an Event in a namespace with a ResourceQuota may take %d KiB of memory: shorten its message or its metadata", freeMemory>>10))
 	}
@@ -230,7 +231,7 @@ func countedResources(s *store.Snapshot, q *corev1.ResourceQuota) map[string]boo
 		for resource := range s.Resources() {
 			resources[resource] = true
 		}
-		delete(resources, eventsObject) // checkRoomForEvent limits them
+		delete(resources, eventsObject) // admitEvent limits them
 	}
 	return resources
 }

@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// MaxChunk is the largest payload that a Writer sends. With its framing, a message fits into a buffer of 32 KiB.
-const MaxChunk = 32<<10 - 64
+// MaxChunk is the largest payload that a Writer sends.
+const MaxChunk = 32 << 10
 
 // The flow-control windows of a gRPC connection that carries many streams of bytes. gRPC's own windows grow to 16 MiB, which every
 // stream whose reader stalls would hold.

@@ -4,12 +4,14 @@ import (
 	"crypto/tls"
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httptrace"
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/wherry-project/wherry/internal/ingress/proxy/server"
 	"github.com/wherry-project/wherry/internal/routing"
@@ -151,4 +153,23 @@ func TestEveryTransportExposesItsBackendConn(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestResponseWaitsForATurnOfItsNamespace(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		b.apply(&routing.Route{Source: routing.Source{Namespace: "shop"}, Path: "/", Protocol: routing.HTTP, Target: b.echo("web")})
+		for range 16 {
+			socket, peer := net.Pipe()
+			defer peer.Close()
+			holder := b.server.PauseWithClients(socket)
+			holder.AwaitHeader("shop")
+			go peer.Write([]byte("H"))
+			_, err := holder.Read(make([]byte, 1))
+			check(t, err)
+		}
+		start := time.Now()
+		if got := b.get("http://" + b.plain); got.StatusCode != http.StatusOK || time.Since(start) == 0 {
+			t.Errorf("got status %d after %v, want 200 after a turn has expired", got.StatusCode, time.Since(start))
+		}
+	})
 }

@@ -12,7 +12,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
@@ -35,7 +34,7 @@ type Options struct {
 
 const (
 	readSize  = 64 << 10
-	writeSize = bytestream.MaxChunk // a write becomes one message
+	writeSize = 32 << 10
 )
 
 // errLimit ends a copy that has reached Options.Limit.

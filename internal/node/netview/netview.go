@@ -98,8 +98,10 @@ func (v *View) Put(obj api.Object) Change {
 		return Change{Network: changed, Proxy: changed}
 	case *corev1.Namespace:
 		v.dns.putNamespace(o.Name)
+		old := v.namespaces[o.Name]
 		v.namespaces[o.Name] = o
-		return Change{Records: true}
+		becameProject := old != nil && !holdsProject(old) && holdsProject(o) // its running pods need their DNS servers
+		return Change{Records: true, Network: becameProject}
 	case *corev1.Pod:
 		return Change{Proxy: v.pods.put(o), Policies: len(v.policies) > 0}
 	case *networkingv1.NetworkPolicy:

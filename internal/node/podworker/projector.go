@@ -80,6 +80,7 @@ func selectedData(cm *corev1.ConfigMap, items []corev1.KeyToPath) map[string][]b
 			data[key] = []byte(text)
 		}
 		maps.Copy(data, cm.BinaryData)
+		return data
 	}
 	for _, item := range items {
 		if _, isCopied := data[item.Key]; isCopied {

@@ -20,7 +20,7 @@ const clockFile = "clock"
 // maxStep is the largest difference between two clock readings that counts as elapsed time and not as a clock jump.
 const maxStep = time.Hour
 
-// minStay is how long a full disk leaves a volume in the trash. The node's status lags, so the deletion may not have
+// minStay is how long Relieve leaves a volume in the trash. The node's status lags, so the deletion may not have
 // warned of the loss.
 const minStay = 10 * time.Minute
 

@@ -13,19 +13,17 @@ import (
 // response is a connection to a backend that has sent a byte.
 type response struct {
 	*BackendConn
-	done        func() // nil for a body
+	done        func()
 	hasReturned atomic.Bool
 	err         error
 }
 
-// receive reads a byte of a header for a namespace, or of a body if namespace is empty.
+// receive reads a byte of a header for a namespace.
 func receive(t *testing.T, s *Server, namespace string) *response {
 	socket, peer := net.Pipe()
 	t.Cleanup(func() { peer.Close() })
 	r := &response{BackendConn: s.PauseWithClients(socket)}
-	if namespace != "" {
-		r.done = r.AwaitHeader(namespace)
-	}
+	r.done = r.AwaitHeader(namespace)
 	go peer.Write([]byte("H"))
 	go func() {
 		_, r.err = r.Read(make([]byte, 1))
@@ -73,9 +71,14 @@ func TestTurnsDelayNoBodyAndNoOtherNamespace(t *testing.T) {
 		if !receive(t, &s, "shop").hasReturned.Load() {
 			t.Error("a header for another namespace waits")
 		}
-		takeAllTurns(t, &s, "")
-		if !receive(t, &s, "").hasReturned.Load() {
-			t.Error("a body waits")
+		socket, peer := net.Pipe()
+		defer peer.Close()
+		c := s.PauseWithClients(socket)
+		c.AwaitHeader("greedy")()
+		go peer.Write([]byte("b"))
+		start := time.Now()
+		if _, err := c.Read(make([]byte, 1)); err != nil || time.Since(start) > 0 {
+			t.Errorf("a body arrives after %v, %v; want it at once", time.Since(start), err)
 		}
 	})
 }

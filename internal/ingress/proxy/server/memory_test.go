@@ -204,16 +204,16 @@ func TestBackendPausesUntilMemoryIsFreeOrItsConnectionCloses(t *testing.T) {
 			s.guard.reclaimed.Store(&reclaimed)
 			socket, backend := net.Pipe()
 			c := s.PauseWithClients(socket)
-			var hasRead atomic.Bool
+			var endedAsWanted atomic.Bool
 			go func() {
 				_, err := c.Read(make([]byte, 1))
-				hasRead.Store((err != nil) == closes)
+				endedAsWanted.Store((err != nil) == closes)
 			}()
 			if _, err := backend.Write([]byte{1}); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()
-			if hasRead.Load() {
+			if endedAsWanted.Load() {
 				t.Error("the read did not pause")
 			}
 			if closes {
@@ -222,7 +222,7 @@ func TestBackendPausesUntilMemoryIsFreeOrItsConnectionCloses(t *testing.T) {
 				close(reclaimed)
 			}
 			synctest.Wait()
-			if !hasRead.Load() {
+			if !endedAsWanted.Load() {
 				t.Errorf("the read still pauses, or has the wrong result; the connection is closed: %t", closes)
 			}
 		})
