@@ -58,8 +58,11 @@ func Handshake(ctx context.Context, socket net.Conn, config *tls.Config) (net.Co
 	if secure.ConnectionState().NegotiatedProtocol == "h2" {
 		return secure, nil // net/http needs a *tls.Conn for HTTP/2, and bounds its Close itself
 	}
-	return &conn{Conn: secure}, nil
+	return Wrap(secure), nil
 }
+
+// Wrap returns a connection whose Close does not wait for the server.
+func Wrap(secure *tls.Conn) net.Conn { return &conn{Conn: secure} }
 
 type conn struct {
 	*tls.Conn

@@ -2,12 +2,14 @@ package proxy
 
 import (
 	"crypto/tls"
+	"fmt"
 	"io"
 	"log"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httptrace"
+	"reflect"
 	"runtime"
 	"strings"
 	"testing"
@@ -141,6 +143,8 @@ func TestEveryTransportExposesItsBackendConn(t *testing.T) {
 			var isExposed bool
 			trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
 				_, isExposed = layerOf[*server.BackendConn](info.Conn)
+				hasSmallFrames := reflect.TypeOf(info.Conn) == reflect.TypeOf(server.WithSmallFrames(nil))
+				equal(t, fmt.Sprint("small frames for ", protocol), hasSmallFrames, isHTTP2(protocol))
 			}}
 			r, err := http.NewRequestWithContext(httptrace.WithClientTrace(t.Context(), trace), http.MethodGet, backend.URL, nil)
 			check(t, err)

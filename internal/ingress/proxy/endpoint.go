@@ -168,10 +168,16 @@ func (p *Proxy) transportTo(e *endpoint, m connectMethod, config *tls.Config) *h
 		if lease, ok := ctx.Value(connLeaseKey{}).(*connLease); ok && err == nil {
 			lease.dialed.hold(conn)
 		}
-		if err != nil || isHTTP2(m.protocol) {
-			return conn, err
+		if err != nil {
+			return nil, err
 		}
-		return newDrainingConn(conn), nil
+		if !isHTTP2(m.protocol) {
+			return newDrainingConn(conn), nil
+		}
+		if secure, ok := conn.(*tls.Conn); ok { // net/http will not see that it is TLS, and so cannot bound its Close
+			conn = tlsclient.Wrap(secure)
+		}
+		return server.WithSmallFrames(conn), nil
 	})
 }
 
@@ -207,8 +213,7 @@ func (p *Proxy) newTransport(protocol routing.Protocol, connect dialFunc) *http.
 	}
 	t.Protocols.SetHTTP1(!isHTTP2(protocol))
 	if isHTTP2(protocol) {
-		t.Protocols.SetHTTP2(isTLS(protocol))
-		t.Protocols.SetUnencryptedHTTP2(!isTLS(protocol))
+		t.Protocols.SetUnencryptedHTTP2(true) // also over TLS, which is below server.WithSmallFrames
 		t.IdleConnTimeout = idleHTTP2
 		t.HTTP2 = &http.HTTP2Config{
 			MaxReceiveBufferPerStream: 256 << 10, // what a client that does not read can occupy

@@ -22,12 +22,11 @@ type response struct {
 	err     error // for the access log
 }
 
-// WriteHeader drops a 101, which ReverseProxy passes on from an HTTP/2 endpoint as informational. A proxy in front would begin
-// to tunnel, and its client could send us requests as that proxy. A real upgrade hijacks the connection instead.
-// WriteHeader also drops an informational response that exceeds maxResponseFields.
+// WriteHeader drops informational responses, as nginx and Envoy do by default. ReverseProxy writes them within the transport's read
+// loop, so a client that does not read would stall all requests on an HTTP/2 connection. After an informational 101, a proxy in front
+// would also begin to tunnel. A real upgrade hijacks the connection instead.
 func (w *response) WriteHeader(status int) {
-	isLargeHint := status < http.StatusOK && len(w.Header()) > maxResponseFields
-	if status != http.StatusSwitchingProtocols && !isLargeHint {
+	if status >= http.StatusOK {
 		w.ResponseWriter.WriteHeader(status)
 	}
 }

@@ -56,13 +56,11 @@ func (b *bed) singleUseHTTP2(open *atomic.Int32, statuses ...string) string {
 	return l.Addr().String()
 }
 
-func TestOnlyAnUpgradeSends101(t *testing.T) {
+func TestInformationalResponsesAreDropped(t *testing.T) {
 	withFakeClock(t, func(t *testing.T, b *bed) {
 		address := b.singleUseHTTP2(new(atomic.Int32), "103", "101", "200")
 		b.apply(&routing.Route{Protocol: routing.GRPC, Target: b.backend("web", address)})
-		w := b.open(b.plain)
-		equal(t, "first status", w.ask(getRoot).result(), "103")
-		equal(t, "second status", w.ask("").result(), "200")
+		equal(t, "first status", b.open(b.plain).ask(getRoot).result(), "200")
 	})
 }
 
@@ -73,7 +71,6 @@ func TestFieldsOfAResponseAreLimited(t *testing.T) {
 	}{
 		{http.StatusNoContent, maxResponseFields / 2, "204"},
 		{http.StatusNoContent, maxResponseFields + 1, "502"},
-		{http.StatusEarlyHints, maxResponseFields / 2, "103"},
 		{http.StatusEarlyHints, maxResponseFields + 1, "200"},
 	} {
 		withFakeClock(t, func(t *testing.T, b *bed) {

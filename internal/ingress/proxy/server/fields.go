@@ -37,9 +37,10 @@ type fields struct {
 	padding int // of the present frame
 }
 
-// scan takes a part of the payload of a HEADERS or CONTINUATION frame. The part begins at offset, and may be empty.
+// scan is a payloadFunc.
 func (f *fields) scan(of frameHeader, offset int, part []byte) {
-	if f.err != nil {
+	isBlock := of.kind == frameHeaders || of.kind == frameContinuation
+	if !isBlock || f.err != nil {
 		return
 	}
 	if f.decoder == nil {

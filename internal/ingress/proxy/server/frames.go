@@ -36,11 +36,13 @@ type frameHeader struct {
 	stream      uint32
 }
 
-// scan takes the next bytes. It calls begin for each frame that begins in them. Unless headers is nil, it also passes on the payloads of
-// HEADERS and CONTINUATION frames.
-func (f *frames) scan(p []byte, begin func(frameHeader), headers *fields) {
+// payloadFunc takes a part of a frame's payload. The part begins at offset, and may be empty.
+type payloadFunc func(of frameHeader, offset int, part []byte)
+
+// scan takes the next bytes. It calls begin for each frame that begins in them, and then payload, which may be nil.
+func (f *frames) scan(p []byte, begin func(frameHeader), payload payloadFunc) {
 	if f.skip > 0 {
-		p = f.takePayload(p, headers)
+		p = f.takePayload(p, payload)
 	}
 	for len(p) > 0 {
 		n := copy(f.header[f.filled:f.wanted()], p)
@@ -50,16 +52,16 @@ func (f *frames) scan(p []byte, begin func(frameHeader), headers *fields) {
 			f.skip = headerSize + f.length() - f.filled
 			f.filled = 0
 			begin(f.present())
-			p = f.takePayload(p, headers)
+			p = f.takePayload(p, payload)
 		}
 	}
 }
 
 // takePayload returns what follows the payload of the present frame.
-func (f *frames) takePayload(p []byte, headers *fields) []byte {
+func (f *frames) takePayload(p []byte, payload payloadFunc) []byte {
 	n := min(f.skip, len(p))
-	if frame := f.present(); headers != nil && (frame.kind == frameHeaders || frame.kind == frameContinuation) {
-		headers.scan(frame, frame.length-f.skip, p[:n])
+	if payload != nil {
+		payload(f.present(), f.length()-f.skip, p[:n])
 	}
 	f.skip -= n
 	return p[n:]
@@ -106,7 +108,7 @@ func (c *conn) scanReceived(p []byte) {
 				_ = excess.socket.Close() // the connection's goroutine sees the error
 			}
 		}
-	}, &c.fields)
+	}, c.fields.scan)
 }
 
 // scanSent notes the streams that the server ends.
