@@ -1,7 +1,6 @@
 package podworker
 
 import (
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/base/execsize"
 	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
@@ -34,9 +34,7 @@ func newEnvironment() *environment {
 // grow adds a variable or an argument to the total size. what names it in the error. The text counts as JSON, in which podshim and
 // podrun read it for every exec: a control character takes six bytes there.
 func (e *environment) grow(what, text string) error {
-	const pointer = 8
-	encoded, _ := json.Marshal(text) // a string has no errors
-	e.size += len(encoded) + pointer
+	e.size += execsize.Of(text)
 	if e.size > maxArguments {
 		return tooLong(what)
 	}

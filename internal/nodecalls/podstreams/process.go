@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/execsize"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -22,6 +23,9 @@ func processOf(start *wherryv1.ExecStart) (api.Process, error) {
 		Env:        start.GetEnv(),
 		WorkingDir: start.GetWorkingDir(),
 		Detach:     start.GetDetach(),
+	}
+	if err := execsize.Check(start.GetCommand(), p.Env, []string{p.WorkingDir, p.User}); err != nil {
+		return p, apierr.BadField("start.command", "%v", err)
 	}
 	isSet := p.User != "" || len(p.Env) > 0 || p.WorkingDir != "" || p.Detach
 	hasStreams := start.GetStdin() || start.GetStdout() || start.GetStderr() || start.GetTty()

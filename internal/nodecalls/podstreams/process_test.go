@@ -49,3 +49,12 @@ func TestPoliciesSeeUserAndVariables(t *testing.T) {
 		t.Errorf("got %v, want the refusal of %s", err, want)
 	}
 }
+
+func TestHugeCommandReachesNoNode(t *testing.T) {
+	c := podsClient(t, func(_, _ string) error { return nil })
+	start := &wherryv1.ExecStart{Namespace: "default", Pod: "waiting", Command: []string{"echo", strings.Repeat("<", 100<<10)}}
+	err := exec(t, c, &wherryv1.ExecRequest{Request: &wherryv1.ExecRequest_Start{Start: start}})
+	if err == nil || !strings.Contains(err.Error(), "more than 256 KiB") {
+		t.Errorf("got %.200v, want a refusal of the size", err)
+	}
+}

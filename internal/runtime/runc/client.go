@@ -9,6 +9,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/execsize"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -38,6 +39,9 @@ func (s *sandbox) call(ctx context.Context, req shim.Request) (*shim.Response, e
 func (r *Runtime) Exec(ctx context.Context, sandboxID, containerID string, cfg runtime.ExecConfig, io runtime.Streams) (int, error) {
 	if len(cfg.Args) == 0 {
 		return 0, fmt.Errorf("exec without a program: %w", runtime.ErrInvalid)
+	}
+	if err := execsize.Check(cfg.Args, cfg.Env, []string{cfg.Cwd, cfg.User}); err != nil {
+		return 0, fmt.Errorf("%w: %w", err, runtime.ErrInvalid)
 	}
 	raw, err := json.Marshal(cfg)
 	if err != nil {

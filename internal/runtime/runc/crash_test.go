@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/execsize"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/runtimetest"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
@@ -191,6 +192,13 @@ func TestEndedContainerLeavesASmallRecord(t *testing.T) {
 	defer r.Close()
 	if c := findContainer(t, r, "p", "c"); c.State != runtime.Exited || c.ExitCode != 0 || c.Name != config.Name {
 		t.Errorf("after a restart of noded: %+v", c)
+	}
+}
+
+func TestHugeExecIsRefused(t *testing.T) {
+	cfg := runtime.ExecConfig{Args: []string{"echo", strings.Repeat("<", 100<<10)}}
+	if _, err := new(Runtime).Exec(t.Context(), "p", "c", cfg, runtime.Streams{}); !errors.Is(err, execsize.ErrTooLarge) {
+		t.Errorf("got %v, want %v", err, execsize.ErrTooLarge)
 	}
 }
 
