@@ -16,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/apiserver/listeners"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/cluster/peers"
 	"github.com/wherry-project/wherry/internal/dispatch/routelist"
 	"github.com/wherry-project/wherry/internal/kubeapi"
@@ -52,6 +53,8 @@ func (d *controld) grpcServer() *grpc.Server {
 		grpc.ChainStreamInterceptor(kubeapi.ArrivedStream, apierr.ServerStream, guard.Stream, auditor.Stream, guard.Stream,
 			d.users.ServerStream(openMethods()...), d.flight.Untrusted().Stream, grpcapi.StreamValues, grpcapi.StreamAction, size.Stream),
 		grpc.MaxConcurrentStreams(maxStreams),
+		grpc.StaticStreamWindowSize(bytestream.StreamWindow),
+		grpc.StaticConnWindowSize(bytestream.ConnWindow),
 		grpc.MaxHeaderListSize(connbudget.MaxHeaderBytes),
 		connbudget.NoCompression(),
 		grpc.ReadBufferSize(0), // TLS buffers already; the default would take 32 KiB more for each node

@@ -133,12 +133,14 @@ type channels struct {
 
 	stdin  *io.PipeWriter
 	unread *io.PipeReader
+	buffer []byte // for copying to stdin
 	resize sizes
 }
 
 func (c *channels) streams(o Options) (s Streams) {
 	if o.Stdin {
 		c.unread, c.stdin = io.Pipe()
+		c.buffer = make([]byte, 32<<10)
 		s.Stdin = c.unread
 	}
 	if o.Stdout {
@@ -231,7 +233,7 @@ func (c *channels) input(channel byte, msg io.Reader) error {
 	switch {
 	case channel == stdinChannel && c.stdin != nil:
 		// The connection continues after the program has closed its input.
-		if _, err := io.Copy(c.stdin, msg); err != nil && !errors.Is(err, io.ErrClosedPipe) {
+		if _, err := io.CopyBuffer(c.stdin, msg, c.buffer); err != nil && !errors.Is(err, io.ErrClosedPipe) {
 			return err
 		}
 	case channel == resizeChannel && c.resize != nil:
