@@ -9,11 +9,18 @@ import (
 )
 
 func TestBackendTLS(t *testing.T) {
+	t.Run("HTTP/1", func(t *testing.T) { testBackendTLS(t, routing.HTTPS) })
+	t.Run("HTTP/2", func(t *testing.T) { testBackendTLS(t, routing.GRPCS) })
+}
+
+func testBackendTLS(t *testing.T, protocol routing.Protocol) {
 	b := newBed(t)
 	ca := issue(t, nil, "ca")
 	address := b.serveOn(tls.NewListener(b.net.listen(t), &tls.Config{
 		Certificates: []tls.Certificate{*issue(t, ca, "server", "web.test", "spiffe://test/web")}, ClientAuth: tls.RequestClientCert,
+		NextProtos: []string{"h2", "http/1.1"},
 	}), func(w http.ResponseWriter, r *http.Request) {
+		equal(t, "HTTP/2", r.ProtoMajor == 2, isHTTP2(protocol))
 		name := r.TLS.ServerName
 		for _, c := range r.TLS.PeerCertificates {
 			name += "+" + c.Subject.CommonName
@@ -40,7 +47,7 @@ func TestBackendTLS(t *testing.T) {
 	for _, c := range cases {
 		b.backends[c.name] = &routing.Backend{Endpoints: []string{address}, TLS: c.policy}
 		r := rule("/"+c.name, routing.Target{Backend: c.name})
-		r.Backends[0].Protocol = routing.HTTPS
+		r.Backends[0].Protocol = protocol
 		r.Backends[0].Verify = true
 		routes = append(routes, r)
 	}
@@ -49,7 +56,7 @@ func TestBackendTLS(t *testing.T) {
 		p.port(podPort, "home", podPort, "HTTP").BackendKeyPair = keyPair
 		p.host(podPort, "", "", routes...)
 	}
-	p.Hosts[""] = &routing.Host{Default: &routing.Route{Protocol: routing.HTTPS, Target: routing.Target{Backend: "ca"}}}
+	p.Hosts[""] = &routing.Host{Default: &routing.Route{Protocol: protocol, Target: routing.Target{Backend: "ca"}}}
 	useKeyPair := func(name string) {
 		b.gateways.keyPairs.Store("net/client", issue(t, ca, name))
 		p.KeyPairs = map[string]*routing.KeyPair{"net/client": {Certificate: name}}
