@@ -90,7 +90,7 @@ func (s *valueSearch) descend(value any, embed func(any) any, err error) (string
 		}
 	case []any:
 		empty = []any{}
-		for i, item := range container {
+		for i, item := range container[:min(len(container), maxProbes)] { // the search would end before further items
 			parts = append(parts, part{fmt.Sprintf("[%d]", i), item, func(v any) any { return embed([]any{v}) }})
 		}
 	}
