@@ -10,7 +10,7 @@ import (
 
 const (
 	// ContainerAnnotation makes a node run a pod as Docker runs a container. Its value is JSON with the settings for which a pod has no
-	// field.
+	// field. Only in a project's namespace does the pod get a DNS server of its own.
 	ContainerAnnotation = "compose.wherry.dev/container"
 	// CreationAnnotation identifies the `wherry compose up` that has created a service's containers. A pod keeps the files of its
 	// predecessor only if both have the same value.
