@@ -26,7 +26,7 @@ const (
 // serveStatus serves routing.StatusPort until ctx ends.
 func serveStatus(ctx context.Context, l net.Listener, routes *feed.Feed, registry *prometheus.Registry) error {
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", telemetry.Handler(registry))
+	mux.Handle("GET /metrics", telemetry.PublicHandler(registry))
 	mux.HandleFunc("GET /livez", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		if !routes.Ready() {

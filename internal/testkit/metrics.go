@@ -7,17 +7,16 @@ import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/wherry-project/wherry/internal/base/telemetry"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
 // Metrics is a scrape in Prometheus' text format.
 type Metrics string
 
-// Scrape returns the metrics of a registry.
+// Scrape returns the metrics of a registry, or only the error if a series is invalid.
 func Scrape(r *prometheus.Registry) Metrics {
 	w := httptest.NewRecorder()
-	telemetry.Handler(r).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
+	promhttp.HandlerFor(r, promhttp.HandlerOpts{}).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
 	return Metrics(w.Body.String())
 }
 

@@ -26,7 +26,8 @@ func KubernetesVersion(r *prometheus.Registry, major, minor, full string) {
 		Gauges(r).WithLabelValues(major, minor, full, runtime.Version(), runtime.GOOS+"/"+runtime.GOARCH).Set(1)
 }
 
-// Handler serves the registry's metrics in the formats that Prometheus supports.
+// Handler serves the registry's metrics in the formats that Prometheus supports. It leaves out an invalid series, and counts it in
+// promhttp_metric_handler_errors_total: a tenant can choose names whose hashes collide, and the registry takes them for duplicates.
 func Handler(r *prometheus.Registry) http.Handler {
-	return promhttp.HandlerFor(r, promhttp.HandlerOpts{Registry: r, MaxRequestsInFlight: 4})
+	return promhttp.HandlerFor(r, promhttp.HandlerOpts{Registry: r, MaxRequestsInFlight: 4, ErrorHandling: promhttp.ContinueOnError})
 }
