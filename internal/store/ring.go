@@ -30,7 +30,8 @@ func costOf(e Event) int {
 	if e.Old == nil {
 		return eventBytes
 	}
-	return eventBytes + 256 + e.Old.Len()
+	const labelBytes = 64 // a label's entry in the index, apart from its text
+	return eventBytes + 256 + e.Old.Len() + labelBytes*len(e.Old.Index.Labels)
 }
 
 func (r *ring) at(number uint64) *Event {

@@ -11,7 +11,22 @@ type words struct {
 	lists map[string][]string
 }
 
-const maxWords = 4096
+const (
+	maxWords = 4096
+	// maxWordBytes limits the values that are shared. A table retains its values after their records are gone, and no quota counts them.
+	maxWordBytes = 1 << 10
+)
+
+// remember adds a value to a table, under its encoding.
+func remember[V any](table map[string]V, encoded string, value V) {
+	if len(encoded) > maxWordBytes {
+		return
+	}
+	if len(table) >= maxWords {
+		clear(table)
+	}
+	table[encoded] = value
+}
 
 func newWords() *words {
 	return &words{texts: map[string]string{}, maps: map[string]map[string]string{}, lists: map[string][]string{}}
@@ -30,11 +45,8 @@ func (w *words) wordLocked(b []byte) string {
 	if s, ok := w.texts[string(b)]; ok {
 		return s
 	}
-	if len(w.texts) >= maxWords {
-		clear(w.texts)
-	}
 	s := string(b)
-	w.texts[s] = s
+	remember(w.texts, s, s)
 	return s
 }
 
@@ -55,10 +67,7 @@ func (w *words) stringMap(block []byte, outer *decoder) map[string]string {
 		m[k] = w.wordLocked(d.bytes())
 	}
 	outer.bad = outer.bad || d.bad
-	if len(w.maps) >= maxWords {
-		clear(w.maps)
-	}
-	w.maps[string(block)] = m
+	remember(w.maps, string(block), m)
 	return m
 }
 
@@ -78,9 +87,6 @@ func (w *words) list(block []byte, outer *decoder) []string {
 		l = append(l, w.wordLocked(d.bytes()))
 	}
 	outer.bad = outer.bad || d.bad
-	if len(w.lists) >= maxWords {
-		clear(w.lists)
-	}
-	w.lists[string(block)] = l
+	remember(w.lists, string(block), l)
 	return l
 }
