@@ -38,7 +38,7 @@ func (d *Direct) PutEvents(ctx context.Context, events []*corev1.Event) error {
 	var batch []*api.Record
 	size := 0
 	commit := func() error {
-		failed, err := s.writer.putEvents(ctx, nodeOf(d.user), batch)
+		failed, err := s.writer.putEvents(ctx, admission.EventWriter{User: d.user, Node: nodeOf(d.user)}, batch)
 		refused = append(refused, failed...)
 		batch = nil
 		size = 0
@@ -128,7 +128,7 @@ func checkEventIdentity(k *api.Kind, e *corev1.Event) error {
 
 // putEvents commits a batch and returns an error for each event that was
 // refused.
-func (s *storeWriter) putEvents(ctx context.Context, node string, batch []*api.Record) (refused []error, err error) {
+func (s *storeWriter) putEvents(ctx context.Context, from admission.EventWriter, batch []*api.Record) (refused []error, err error) {
 	if len(batch) == 0 {
 		return nil, nil
 	}
@@ -138,9 +138,9 @@ func (s *storeWriter) putEvents(ctx context.Context, node string, batch []*api.R
 		refused = nil
 		tries++
 		places := map[string]bool{}
-		noRoom := fullNamespaces(snap, batch)
+		noRoom := fullNamespaces(snap, from, batch)
 		for _, r := range batch {
-			change, err := putEvent(snap, node, r)
+			change, err := putEvent(snap, from.Node, r)
 			isNew := change != nil && change.If.Absent
 			switch {
 			case err != nil:
@@ -167,11 +167,11 @@ func (s *storeWriter) putEvents(ctx context.Context, node string, batch []*api.R
 
 // fullNamespaces has an error for each namespace of a batch that has no room for Events. A tenant can cause Events without end,
 // by replacing its objects.
-func fullNamespaces(snap *store.Snapshot, batch []*api.Record) map[string]error {
+func fullNamespaces(snap *store.Snapshot, from admission.EventWriter, batch []*api.Record) map[string]error {
 	errs := map[string]error{}
 	for _, r := range batch {
 		if _, checked := errs[r.Namespace]; !checked {
-			errs[r.Namespace] = admission.CheckRoomForEvents(snap, r.Namespace)
+			errs[r.Namespace] = admission.CheckRoomForEvents(snap, r.Namespace, from)
 		}
 	}
 	return errs

@@ -359,6 +359,37 @@ func TestQuotaLimitsTheSizeOfEvents(t *testing.T) {
 	})
 }
 
+// Problems such as ClaimDamaged and PodsRefused are known only from Events.
+func TestNodeCannotCrowdOutTheEventsOfOthers(t *testing.T) {
+	c := local(t)
+	event := func(name, component string, size int) *corev1.Event {
+		e := &corev1.Event{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: name}, Message: strings.Repeat("x", size)}
+		e.InvolvedObject.Namespace = "demo"
+		e.Source.Component = component
+		return e
+	}
+	put := func(user api.User, e *corev1.Event) error {
+		return c.api.As(user).PutEvents(t.Context(), []*corev1.Event{e})
+	}
+	ingressd := api.User{Name: "system:serviceaccount:wherry-ingress:ingressd", Groups: admin.Groups}
+	c.must(c.create("resourcequotas", "demo", `{metadata: {name: q}, spec: {hard: {count/pods: 20}}}`))
+	for i, liar := range []api.User{node("n1"), ingressd} {
+		var err error
+		for n := 0; err == nil && n < 600; n++ {
+			err = put(liar, event(fmt.Sprintf("junk-%d-%d", i, n), "ingressd", 16<<10))
+			if err != nil && n < 400 {
+				t.Errorf("%s could write only %d Events of 16 KiB", liar.Name, n)
+			}
+		}
+		wantsForbidden(t, err, "8 MiB of Events")
+	}
+	for name, user := range map[string]api.User{"another-node": node("n2"), "controller": admin} {
+		if err := put(user, event(name, "job-controller", 10)); err != nil {
+			t.Errorf("the Event of %s: %v", name, err)
+		}
+	}
+}
+
 func TestQuotaLimitsTheMemoryOfObjects(t *testing.T) {
 	both(t, func(t *testing.T, c *cluster) {
 		text := func(name string, kib int) string {

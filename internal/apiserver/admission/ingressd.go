@@ -10,10 +10,12 @@ import (
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
+const ingressdUser = "system:serviceaccount:" + routing.Namespace + ":" + routing.Name
+
 // restrictIngressd limits ingressd's token, which root on a node has. It cannot write Events in another's name, nor ingressd's key,
 // since a new key restarts ingressd on all nodes. Nor can it delay the deletion of a namespace or of another object.
 func restrictIngressd(r *Request) error {
-	if r.User.Name != "system:serviceaccount:"+routing.Namespace+":"+routing.Name {
+	if r.User.Name != ingressdUser {
 		return nil
 	}
 	if e, ok := r.Object.(*corev1.Event); ok {

@@ -314,7 +314,7 @@ func ownEvent(r *Request) error {
 			return errors.New("write Events whose source.host or reportingInstance is not its name")
 		}
 	}
-	r.Object.(*corev1.Event).Source.Component = "kubelet" // readers believe a controller about more objects than a node
+	r.Object.(*corev1.Event).Source.Component = nodeComponent // readers believe a controller about more objects than a node
 	return nil
 }
 

@@ -51,42 +51,6 @@ func chargeQuotas(r *Request) ([]store.Change, error) {
 	return changes, err
 }
 
-// maxEventBytes is the size of its Events from which a namespace with a quota can add no more.
-const maxEventBytes = 8 << 20
-
-// admitEvent keeps an editor from filling the store with Events, which no quota counts. Concurrent writes may exceed
-// maxEventBytes, so each Event must be small.
-func admitEvent(r *Request, e *corev1.Event) error {
-	if r.Snapshot.Count(quotas, e.Namespace) == 0 {
-		return nil
-	}
-	growsBeyondFreeMemory := excessMemory(e) > excessMemory(r.Old)
-	if growsBeyondFreeMemory {
-		return apierr.Forbidden(eventsObject, e.Name, fmt.Errorf(
-			"an Event in a namespace with a ResourceQuota may take %d KiB of memory: shorten its message or its metadata", freeMemory>>10))
-	}
-	if old, isUpdate := r.Old.(*corev1.Event); isUpdate && e.Size() <= old.Size() {
-		return nil
-	}
-	return CheckRoomForEvents(r.Snapshot, e.Namespace)
-}
-
-// CheckRoomForEvents returns an error if a namespace has a quota and too many Events.
-func CheckRoomForEvents(s *store.Snapshot, namespace string) error {
-	if s.Count(quotas, namespace) == 0 {
-		return nil
-	}
-	size := 0
-	for stored := range s.Scan(eventsObject, namespace, api.Key{}) {
-		size += stored.Len()
-	}
-	if size < maxEventBytes {
-		return nil
-	}
-	return apierr.Forbidden(eventsObject, "", fmt.Errorf(
-		"a namespace with a ResourceQuota may have %d MiB of Events: delete some, or wait until they expire", maxEventBytes>>20))
-}
-
 func refundQuotas(r *Request) ([]store.Change, error) {
 	if !r.Kind.Namespaced {
 		return nil, nil

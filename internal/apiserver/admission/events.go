@@ -1,0 +1,85 @@
+package admission
+
+import (
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/routing"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// maxEventBytes is the size of the Events in a namespace with a quota from which their writer can add no more.
+const maxEventBytes = 8 << 20
+
+// nodeComponent is the source of all Events of nodes.
+const nodeComponent = "kubelet"
+
+// admitEvent keeps an editor from filling the store with Events, which no quota counts. Concurrent writes may exceed
+// maxEventBytes, so each Event must be small.
+func admitEvent(r *Request, e *corev1.Event) error {
+	if r.Snapshot.Count(quotas, e.Namespace) == 0 {
+		return nil
+	}
+	growsBeyondFreeMemory := excessMemory(e) > excessMemory(r.Old)
+	if growsBeyondFreeMemory {
+		return apierr.Forbidden(eventsObject, e.Name, fmt.Errorf(
+			"an Event in a namespace with a ResourceQuota may take %d KiB of memory: shorten its message or its metadata", freeMemory>>10))
+	}
+	if old, isUpdate := r.Old.(*corev1.Event); isUpdate && sizeWithoutVersion(e) <= sizeWithoutVersion(old) {
+		return nil
+	}
+	return CheckRoomForEvents(r.Snapshot, e.Namespace, EventWriter{User: r.User, Node: r.Node})
+}
+
+func sizeWithoutVersion(e *corev1.Event) int { return e.Size() - len(e.ResourceVersion) }
+
+// EventWriter is the sender of Events. Node is its name if User is a node.
+type EventWriter struct {
+	User api.User
+	Node string
+}
+
+// CheckRoomForEvents returns an error if a namespace has a quota, and too many Events that count against w.
+func CheckRoomForEvents(s *store.Snapshot, namespace string, w EventWriter) error {
+	if s.Count(quotas, namespace) == 0 {
+		return nil
+	}
+	isFull := func(counts func(*api.Record) bool) bool {
+		size := 0
+		for stored := range s.Scan(eventsObject, namespace, api.Key{}) {
+			if counts(stored) {
+				size += stored.Len()
+			}
+		}
+		return size >= maxEventBytes
+	}
+	// The first pass spares most writes the decoding of Events.
+	if !isFull(func(*api.Record) bool { return true }) || !isFull(func(e *api.Record) bool { return w.isChargedFor(s, e) }) {
+		return nil
+	}
+	return apierr.Forbidden(eventsObject, "", fmt.Errorf(
+		"a namespace with a ResourceQuota may have %d MiB of Events: delete some, or wait until they expire", maxEventBytes>>20))
+}
+
+// isChargedFor reports whether a stored Event counts against w. Some problems are known only from Events. So each node, ingressd and
+// the controllers have room of their own, and root on one node cannot silence the others.
+func (w EventWriter) isChargedFor(s *store.Snapshot, stored *api.Record) bool {
+	source := stored.Index.Fields.Get("source")
+	switch {
+	case w.Node != "":
+		if source != nodeComponent {
+			return false
+		}
+		e, err := store.Decode[*corev1.Event](s, stored)
+		return err != nil || e.Source.Host == w.Node
+	case w.User.Name == ingressdUser:
+		return source == routing.Name
+	case w.User.InProcess:
+		return source != nodeComponent && source != routing.Name
+	default:
+		return true // a client can name any source
+	}
+}
