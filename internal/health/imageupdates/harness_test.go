@@ -195,8 +195,12 @@ type pullStream struct {
 func (p pullStream) Recv() (*internalv1.NodeInspectImageResponse, error) { return nil, p.err }
 
 func (c *testCluster) InspectImage(
-	context.Context, *internalv1.NodeInspectImageRequest, ...grpc.CallOption,
+	ctx context.Context, r *internalv1.NodeInspectImageRequest, _ ...grpc.CallOption,
 ) (internalv1.Node_InspectImageClient, error) {
+	if strings.Contains(r.GetReference(), "/slow:") {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.pullError != nil {

@@ -85,6 +85,9 @@ func (c *Checker) Check(ctx context.Context, namespace string, may Rights, send 
 		if err != nil {
 			return err
 		}
+		if last.GetDone() == 0 {
+			saveErr = c.makeRoom(ctx)
+		}
 		if saveErr == nil { // the user gets the answer even if the disk is full
 			saveErr = c.save(ctx, w, r)
 		}

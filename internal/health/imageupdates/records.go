@@ -171,3 +171,28 @@ func (s storedResult) obsolete() bool {
 		return len(s.Findings) == 0 || !s.workload.watched()
 	}
 }
+
+// makeRoom deletes the obsolete results before a user's check saves more. No quota counts results, and the Updater may be waiting for a
+// pull while a tenant replaces its workloads again and again.
+func (c *Checker) makeRoom(ctx context.Context) error {
+	snap, err := c.stateWith(ctx, "")
+	if err != nil {
+		return err
+	}
+	stored, err := storedResults(snap)
+	if err != nil {
+		return err
+	}
+	return c.deleteObsolete(ctx, stored)
+}
+
+func (c *Checker) deleteObsolete(ctx context.Context, stored []storedResult) error {
+	for _, s := range stored {
+		if s.obsolete() {
+			if err := record.Delete(ctx, c.Store, s.record.Key); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

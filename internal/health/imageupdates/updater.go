@@ -154,17 +154,6 @@ func isDue(t time.Time) bool {
 	return !t.After(now) || wallclock.Ahead(t.Add(-checkEvery), now)
 }
 
-func (u Updater) deleteObsolete(ctx context.Context, stored []storedResult) error {
-	for _, s := range stored {
-		if s.obsolete() {
-			if err := record.Delete(ctx, u.Store, s.record.Key); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
 // checkAll is the daily check. It leaves out the workloads that wait for the end of a rate limit.
 func (u Updater) checkAll(ctx context.Context, snap *store.Snapshot) error {
 	began := time.Now()
