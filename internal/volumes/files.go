@@ -456,7 +456,7 @@ func (s *Store) Mountpoint(volume, path, source, sub string) error {
 		return fmt.Errorf(`nothing can be mounted at %q in this volume: the name begins with ".."`, path)
 	}
 	if source != "" && sub != "" {
-		f, err := openBelow(source, sub, false)
+		f, err := openBelow(source, sub)
 		if err != nil {
 			return fmt.Errorf("%s: %w", messages.SubPath(sub), err)
 		}

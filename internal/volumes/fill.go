@@ -60,7 +60,7 @@ func (s *Store) Fill(ctx context.Context, f Fill) (int, error) {
 }
 
 func fillDirectory(ctx context.Context, f Fill) (int, error) {
-	handle, err := openBelow(f.Volume, cmp.Or(f.SubPath, "."), true)
+	handle, _, err := openOrMake(f.Volume, cmp.Or(f.SubPath, "."))
 	if err != nil {
 		return 0, err
 	}

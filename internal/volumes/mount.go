@@ -19,16 +19,16 @@ import (
 const subPaths = ".subpaths"
 
 // PrepareSubPath checks sub of a volume that containers can write, and creates a missing directory with the mode of the volume's
-// root. The runtime mounts it, see runtime.Mount.SubPath.
-func (s *Store) PrepareSubPath(volume, sub string) error {
+// root. The runtime mounts it, see runtime.Mount.SubPath. created is the number of new directories, also after an error.
+func (s *Store) PrepareSubPath(volume, sub string) (created int, _ error) {
 	if err := checkSubPath(sub); err != nil {
-		return err
+		return 0, err
 	}
-	f, err := openBelow(volume, sub, true)
+	f, created, err := openOrMake(volume, sub)
 	if err != nil {
-		return fmt.Errorf("%s: %w", messages.SubPath(sub), err)
+		return created, fmt.Errorf("%s: %w", messages.SubPath(sub), err)
 	}
-	return f.Close()
+	return created, f.Close()
 }
 
 func checkSubPath(sub string) error {
@@ -74,7 +74,7 @@ func showAt(target, volume, sub string) error {
 	if filepath.Clean(sub) != "." && !strings.HasPrefix(sub, "..") {
 		sub = beneath.Path(dataLink, sub) // the volume's root also contains mount points
 	}
-	f, err := openBelow(volume, sub, false)
+	f, err := openBelow(volume, sub)
 	if errors.Is(err, os.ErrNotExist) {
 		return errors.Join(os.MkdirAll(target, 0o755), os.Chmod(target, 0o755))
 	} else if err != nil {
@@ -87,23 +87,14 @@ func showAt(target, volume, sub string) error {
 	return pinAt(f, target)
 }
 
-// openBelow opens a directory or file of a volume without ever leaving the volume. If sub does not
-// exist and mayMake is set, openBelow creates a directory.
-func openBelow(volume, sub string, mayMake bool) (*os.File, error) {
+// openBelow opens a directory or file of a volume without ever leaving the volume.
+func openBelow(volume, sub string) (*os.File, error) {
 	root, err := os.OpenRoot(volume)
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
-	if _, err := root.Stat(sub); errors.Is(err, os.ErrNotExist) && mayMake {
-		top, err := root.Stat(".")
-		if err != nil {
-			return nil, err
-		}
-		if err := makeBelow(root, sub, top.Mode()&(os.ModePerm|os.ModeSetgid|os.ModeSticky)); err != nil {
-			return nil, err
-		}
-	} else if err != nil {
+	if _, err := root.Stat(sub); err != nil {
 		return nil, err
 	}
 	f, err := openPath(root, sub)
@@ -118,6 +109,19 @@ func openBelow(volume, sub string, mayMake bool) (*os.File, error) {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
+}
+
+// openOrMake is openBelow, but creates a missing sub as a directory. created is the number of new directories, also after an error.
+func openOrMake(volume, sub string) (f *os.File, created int, err error) {
+	f, err = openBelow(volume, sub)
+	if !errors.Is(err, os.ErrNotExist) {
+		return f, 0, err
+	}
+	if created, err = makeBelow(volume, sub); err != nil {
+		return nil, created, err
+	}
+	f, err = openBelow(volume, sub)
+	return f, created, err
 }
 
 // openPath opens a path beneath root with O_PATH, which has no effect on a FIFO or device that a container has put
@@ -142,23 +146,39 @@ func openPath(root *os.Root, path string) (*os.File, error) {
 	}
 }
 
-// makeBelow creates the missing directories of a path with the given mode, independent of the
-// umask.
-func makeBelow(root *os.Root, sub string, mode os.FileMode) error {
+// maxNewDepth limits the levels of a subPath that has to be created. Each level is resolved from the volume's root.
+const maxNewDepth = 32
+
+// makeBelow creates the missing directories of a path with the mode of the volume's root, independent of the umask.
+func makeBelow(volume, sub string) (created int, _ error) {
 	parts := strings.Split(filepath.Clean(sub), string(filepath.Separator))
+	if len(parts) > maxNewDepth {
+		return 0, fmt.Errorf("the directory is missing and has more than %d levels; create it in an init container", maxNewDepth)
+	}
+	root, err := os.OpenRoot(volume)
+	if err != nil {
+		return 0, err
+	}
+	defer root.Close()
+	top, err := root.Stat(".")
+	if err != nil {
+		return 0, err
+	}
+	mode := top.Mode() & (os.ModePerm | os.ModeSetgid | os.ModeSticky)
 	for i := range parts {
 		dir := strings.Join(parts[:i+1], "/")
 		switch err := root.Mkdir(dir, 0o700); {
 		case errors.Is(err, os.ErrExist):
 		case err != nil:
-			return err
+			return created, err
 		default:
+			created++
 			if err := errors.Join(inheritOwner(root, dir), root.Chmod(dir, mode)); err != nil {
-				return err
+				return created, err
 			}
 		}
 	}
-	return nil
+	return created, nil
 }
 
 // inheritOwner gives a new directory in a tmpfs the owner of the volume's root; see Empty.FirstID.

@@ -92,7 +92,7 @@ func TestSubPathOpensNothing(t *testing.T) {
 	if err := errors.Join(os.WriteFile(file, nil, 0o600), unix.Mkfifo(pipe, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	f := must(openBelow(dir, "file", false))(t)
+	f := must(openBelow(dir, "file"))(t)
 	defer f.Close()
 	if flags, err := unix.FcntlInt(f.Fd(), unix.F_GETFL, 0); err != nil || flags&unix.O_PATH == 0 {
 		t.Errorf("the file was opened with the flags %#x, %v; want O_PATH", flags, err)
@@ -107,7 +107,7 @@ func TestSubPathOpensNothing(t *testing.T) {
 	}()
 	pipes := 0
 	for len(done) == 0 {
-		if f, err := openBelow(dir, "file", false); err == nil {
+		if f, err := openBelow(dir, "file"); err == nil {
 			if st, err := f.Stat(); err != nil || !st.Mode().IsRegular() {
 				pipes++
 			}

@@ -39,9 +39,9 @@ func TestSubPath(t *testing.T) {
 	if err := unix.Mkfifo(filepath.Join(vol, "fifo"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, sub := range []string{"x/y", "file", "in"} {
-		if err := s.PrepareSubPath(vol, sub); err != nil {
-			t.Fatal(err)
+	for sub, want := range map[string]int{"x/y": 2, "file": 0, "in": 0} {
+		if created, err := s.PrepareSubPath(vol, sub); created != want || err != nil {
+			t.Fatalf("%s: created %d directories, %v; want %d", sub, created, err, want)
 		}
 	}
 	for _, dir := range []string{"x", "x/y"} {
@@ -49,8 +49,10 @@ func TestSubPath(t *testing.T) {
 			t.Errorf("%s has the mode %v, want the volume's", dir, got)
 		}
 	}
-	for _, sub := range []string{"out", "out/x", "up", "up/x", "..", "../x", "/etc", "fifo", "file/x", strings.Repeat("a/", 2048)} {
-		if err := s.PrepareSubPath(vol, sub); err == nil {
+	long := strings.Repeat("a/", 2048)
+	deep := strings.Repeat("a/", maxNewDepth+1)
+	for _, sub := range []string{"out", "out/x", "up", "up/x", "..", "../x", "/etc", "fifo", "file/x", long, deep} {
+		if _, err := s.PrepareSubPath(vol, sub); err == nil {
 			t.Errorf("%.20s is accepted", sub)
 		}
 	}
@@ -70,7 +72,7 @@ func TestSubPath(t *testing.T) {
 		}
 	}
 	memory := apply(t, s, Volume{Name: "m", Empty: &Empty{Memory: true}})["m"]
-	if err := s.PrepareSubPath(memory, "x"); err != nil {
+	if _, err := s.PrepareSubPath(memory, "x"); err != nil {
 		t.Fatal(err)
 	}
 	if st, err := os.Stat(filepath.Join(memory, "x")); err != nil || st.Mode()&os.ModeSticky == 0 {

@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,6 +10,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/runtime"
 )
 
 func TestPullSecretsAreLimited(t *testing.T) {
@@ -78,6 +81,59 @@ func TestForcedDeletionEndsAnyPodSoon(t *testing.T) {
 			}
 		})
 	}
+}
+
+// stuckRuntime never returns from the start of the container "stuck", like a start that reads a FIFO of its image.
+type stuckRuntime struct{ runtime.Runtime }
+
+func (r stuckRuntime) StartContainer(ctx context.Context, pod string, cfg runtime.ContainerConfig) (runtime.Container, error) {
+	if slices.Contains(cfg.Env, "NAME=stuck") {
+		<-ctx.Done()
+	}
+	return r.Runtime.StartContainer(ctx, pod, cfg)
+}
+
+func TestBusyWorkerKeepsNoEndedPodRunning(t *testing.T) {
+	for _, tt := range []struct {
+		name string
+		end  func(*Worker)
+	}{
+		{"forced deletion", func(w *Worker) { w.Want(nil) }},
+		{"eviction", func(w *Worker) { w.Evict(Eviction{}) }},
+	} {
+		inBubble(t, func(b *bed) {
+			b.hook = func(rt runtime.Runtime) runtime.Runtime { return stuckRuntime{rt} }
+			b.restart()
+			w := b.run(podOf(corev1.RestartPolicyAlways, con("hog", "deaf"), con("stuck", "serve")))
+			time.Sleep(maxBusy + time.Second)
+			if b.had("killed hog") {
+				t.Errorf("%s: the pod was killed before its end", tt.name)
+			}
+			tt.end(w)
+			time.Sleep(maxBusy + time.Second)
+			if !b.had("killed hog") {
+				t.Errorf("%s: the pod still runs", tt.name)
+			}
+		})
+	}
+}
+
+func TestDirectoriesForSubPathsAreLimited(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		p := podOf(corev1.RestartPolicyAlways, con("a", "false"))
+		p.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}}}
+		mount := corev1.VolumeMount{Name: "v", MountPath: "/v", SubPath: strings.Repeat("a/", 15) + "a"}
+		p.Spec.Containers[0].VolumeMounts = slices.Repeat([]corev1.VolumeMount{mount}, 100)
+		b.run(p)
+		const refusal = "directories for this pod's subPaths"
+		if b.had(refusal) {
+			t.Errorf("the first start, with 1,600 directories, was refused: %v", b.events)
+		}
+		time.Sleep(10 * time.Minute)
+		if !b.had(refusal) {
+			t.Errorf("no restart was refused: %v", b.events)
+		}
+	})
 }
 
 // An error can quote megabytes of an image or of a registry's answer, and a pod can have thousands of containers.

@@ -14,6 +14,7 @@ import (
 // change of its kind.
 type mailbox struct {
 	posted wake.Signal
+	ending wake.Signal // sent while the unread changes end the pod
 
 	mu     sync.Mutex
 	unread changes
@@ -36,7 +37,7 @@ type desired struct {
 	pending Pending
 }
 
-func newMailbox() *mailbox { return &mailbox{posted: wake.New()} }
+func newMailbox() *mailbox { return &mailbox{posted: wake.New(), ending: wake.New()} }
 
 // post records a change and wakes the worker.
 func (m *mailbox) post(change func(*changes)) {
@@ -44,6 +45,17 @@ func (m *mailbox) post(change func(*changes)) {
 	change(&m.unread)
 	m.mu.Unlock()
 	m.posted.Send()
+	if m.hasUnreadEnd() {
+		m.ending.Send()
+	}
+}
+
+// hasUnreadEnd reports whether the worker has yet to learn that its pod was evicted, or deleted from the API.
+func (m *mailbox) hasUnreadEnd() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	isOrphan := m.unread.desired != nil && m.unread.desired.pod == nil
+	return isOrphan || m.unread.eviction != nil
 }
 
 func (m *mailbox) imagesCame() {

@@ -63,7 +63,7 @@ func (b configBuilder) mount(
 			source, err = b.volumes.store.SubPath(ctx, p.uid(), fmt.Sprintf("%s-%d", spec.Name, i), source, sub)
 			sub = ""
 		default:
-			err = b.volumes.store.PrepareSubPath(source, sub)
+			err = b.volumes.prepareSubPath(source, sub)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("failed to prepare subPath for volumeMount %q of container %q: %w", vm.Name, spec.Name, err)

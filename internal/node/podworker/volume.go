@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -21,7 +22,8 @@ type Volumes interface {
 	// EmptyDir returns the path of an emptyDir, whether or not it exists.
 	EmptyDir(podID, name string) string
 	// PrepareSubPath checks the relative path sub of a volume that containers can write, and creates it if it is missing.
-	PrepareSubPath(volume, sub string) error
+	// created is the number of new directories, also after an error.
+	PrepareSubPath(volume, sub string) (created int, err error)
 	// SubPath returns a path that shows sub of a volume with files from the API, for one mount. Another call for the same mount
 	// replaces the previous path. An empty directory takes the place of a missing path.
 	SubPath(ctx context.Context, podID, mount, volume, sub string) (string, error)
@@ -83,6 +85,8 @@ type podVolumes struct {
 	// peakSizes has the largest Files.Size so far of each volume, by name. These sizes count against maxFiles, because a volume
 	// keeps its files if an update skips it or fails.
 	peakSizes map[string]int
+	// subPathDirs counts the directories that prepareSubPath has created.
+	subPathDirs atomic.Int64
 
 	mu     sync.Mutex
 	byName map[string]string // replaced, never modified
@@ -94,6 +98,20 @@ func (v *podVolumes) paths() map[string]string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.byName
+}
+
+// maxSubPathDirs limits the directories that noded creates for the subPaths of one pod. In a tmpfs they take noded's memory, and a
+// subPathExpr can name other directories at each restart.
+const maxSubPathDirs = 4096
+
+// prepareSubPath is Volumes.PrepareSubPath within maxSubPathDirs.
+func (v *podVolumes) prepareSubPath(volume, sub string) error {
+	if v.subPathDirs.Load() >= maxSubPathDirs {
+		return fmt.Errorf("the node has created %d directories for this pod's subPaths, which is the limit; recreate the pod", maxSubPathDirs)
+	}
+	created, err := v.store.PrepareSubPath(volume, sub)
+	v.subPathDirs.Add(int64(created))
+	return err
 }
 
 func (v *podVolumes) setPaths(paths map[string]string) {

@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/faults"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
@@ -291,6 +292,8 @@ func (w *Worker) Run(ctx context.Context) {
 	if len(limits()) > 0 {
 		w.tasks.group.Go(func() { w.diskGuard.run(ctx, limits, p.evict) })
 	}
+	uid := p.uid()
+	w.tasks.group.Go(func() { w.killIfBusy(ctx, uid) })
 	for ctx.Err() == nil {
 		w.catchUp(ctx)
 		switch s := plan(p.pod, &p.state, time.Now()); s.kind {
@@ -307,6 +310,22 @@ func (w *Worker) Run(ctx context.Context) {
 			if err != nil && ctx.Err() == nil {
 				faults.Unlisted(w.log).Warn("pod step failed", "step", s.kind, "container", s.container, "err", err)
 			}
+		}
+	}
+}
+
+// maxBusy is how long a step may keep an orphan or an evicted pod from being stopped.
+const maxBusy = 10 * time.Second
+
+// killIfBusy kills the pod's processes if a long step keeps the worker from learning of the pod's end. No quota counts an orphan, and
+// an evicted pod must make room soon.
+func (w *Worker) killIfBusy(ctx context.Context, uid string) {
+	for wake.Wait(ctx, w.mail.ending, nil) && wake.Sleep(ctx, maxBusy) {
+		if !w.mail.hasUnreadEnd() {
+			continue
+		}
+		if err := w.sandbox.runtime.KillSandbox(ctx, uid); err != nil {
+			faults.Unlisted(w.log).Warn("kill the pod of a busy worker failed", "err", err)
 		}
 	}
 }
