@@ -360,7 +360,7 @@ func TestQuotaLimitsTheSizeOfEvents(t *testing.T) {
 }
 
 // Problems such as ClaimDamaged and PodsRefused are known only from Events.
-func TestNodeCannotCrowdOutTheEventsOfOthers(t *testing.T) {
+func TestNodeCannotDisplaceTheEventsOfOthers(t *testing.T) {
 	c := local(t)
 	event := func(name, component string, size int) *corev1.Event {
 		e := &corev1.Event{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: name}, Message: strings.Repeat("x", size)}

@@ -25,7 +25,8 @@ func TestOnlySmallWordsAreRetained(t *testing.T) {
 			t.Errorf("%s: the values are not decoded", tt.name)
 		}
 		if len(w.texts) != tt.want || len(w.maps) != tt.want || len(w.lists) != tt.want {
-			t.Errorf("%s: %d texts, %d maps and %d lists are retained, want %d each", tt.name, len(w.texts), len(w.maps), len(w.lists), tt.want)
+			t.Errorf("%s: retains %d texts, %d maps and %d lists, want %d each",
+				tt.name, len(w.texts), len(w.maps), len(w.lists), tt.want)
 		}
 	}
 }

@@ -25,8 +25,8 @@ func TestResultsOfDeletedWorkloadsDoNotPileUp(t *testing.T) {
 			d := automatic("a/web", "x:1", "digest")
 			d.UID = types.UID(fmt.Sprint(round))
 			c.put(d)
-			err := c.checker.Check(c.Context(), "a", Rights{everything, everything}, func(*wherryv1.CheckImagesResponse) error { return nil })
-			if err != nil {
+			discard := func(*wherryv1.CheckImagesResponse) error { return nil }
+			if err := c.checker.Check(c.Context(), "a", Rights{everything, everything}, discard); err != nil {
 				c.Fatal(err)
 			}
 			c.pass(10 * time.Second)

@@ -107,7 +107,7 @@ const maxSubPathDirs = 4096
 // prepareSubPath is Volumes.PrepareSubPath within maxSubPathDirs.
 func (v *podVolumes) prepareSubPath(volume, sub string) error {
 	if v.subPathDirs.Load() >= maxSubPathDirs {
-		return fmt.Errorf("the node has created %d directories for this pod's subPaths, which is the limit; recreate the pod", maxSubPathDirs)
+		return fmt.Errorf("the node has created %d directories for this pod's subPaths, the limit; recreate the pod", maxSubPathDirs)
 	}
 	created, err := v.store.PrepareSubPath(volume, sub)
 	v.subPathDirs.Add(int64(created))
