@@ -76,25 +76,29 @@ func checkLengths(r *admission.Request) error {
 
 // checkMetadataLengths limits the entries that controllers hold when they decode all objects of a namespace.
 func checkMetadataLengths(r *admission.Request) error {
-	n := metadataEntries(r.Object)
+	entries, managers := metadataEntries(r.Object)
+	oldEntries, oldManagers := metadataEntries(r.Old)
+	n := entries + managers
 	limit := maxEntries
 	if r.User.InProcess {
 		limit += controllerEntries
 	}
-	if n <= limit || n <= metadataEntries(r.Old) {
+	// A write adds its manager after this check, so a user must not exchange managers for other entries.
+	grows := entries > oldEntries || managers > oldManagers
+	if n <= limit || !grows {
 		return nil
 	}
 	const format = "has %d labels, annotations, finalizers, owners and field managers in all, and the limit is %d; remove some"
 	return invalid(r, field.ErrorList{field.Forbidden(field.NewPath("metadata"), fmt.Sprintf(format, n, limit))})
 }
 
-// metadataEntries returns 0 for nil.
-func metadataEntries(obj api.Object) int {
+// metadataEntries counts the field managers apart from the other entries. obj may be nil.
+func metadataEntries(obj api.Object) (entries, managers int) {
 	if obj == nil {
-		return 0
+		return 0, 0
 	}
 	keys := len(obj.GetLabels()) + len(obj.GetAnnotations())
-	return keys + len(obj.GetFinalizers()) + len(obj.GetOwnerReferences()) + len(obj.GetManagedFields())
+	return keys + len(obj.GetFinalizers()) + len(obj.GetOwnerReferences()), len(obj.GetManagedFields())
 }
 
 func checkListLengths(r *admission.Request) error {

@@ -144,3 +144,21 @@ func TestControllersHaveLimitedRoomInMetadata(t *testing.T) {
 		}
 	}
 }
+
+func TestManagersCannotBeExchangedForLabels(t *testing.T) {
+	c := local(t)
+	withLabels := func(n int) *corev1.ConfigMap {
+		m := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: "full", Labels: map[string]string{}}}
+		for i := range n {
+			m.Labels[fmt.Sprint(i)] = ""
+		}
+		return m
+	}
+	c.must(c.create("configmaps", "demo", `{metadata: {name: full, labels: {"0": ""}}}`))
+	full := c.must(c.update("configmaps", withLabels(5000), ""))
+	if len(full.GetManagedFields()) == 0 {
+		t.Fatal("the update has recorded no manager")
+	}
+	_, err := c.update("configmaps", withLabels(5001), "")
+	wants(t, err, apierr.ErrInvalid, "the limit is 5000")
+}
