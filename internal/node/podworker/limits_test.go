@@ -136,6 +136,17 @@ func TestDirectoriesForSubPathsAreLimited(t *testing.T) {
 	})
 }
 
+func TestExpandedSubPathsCountAsArguments(t *testing.T) {
+	env := newEnvironment()
+	err := env.set("D", strings.Repeat("\x01", 4000))
+	for i := 0; err == nil && i < 100; i++ {
+		_, err = subPathOf(&corev1.VolumeMount{Name: "v", SubPathExpr: "$(D)"}, env)
+	}
+	if err == nil || !strings.Contains(err.Error(), "subPathExpr") {
+		t.Errorf("100 paths of 24 KB as JSON: got %v, want an error about subPathExpr", err)
+	}
+}
+
 // An error can quote megabytes of an image or of a registry's answer, and a pod can have thousands of containers.
 func TestContainersDoNotMultiplyAnError(t *testing.T) {
 	long := errors.New(strings.Repeat("x", 1<<20))

@@ -99,10 +99,13 @@ func subPathOf(vm *corev1.VolumeMount, env *environment) (string, error) {
 	}
 	what := fmt.Sprintf("subPathExpr of volumeMount %q", vm.Name)
 	sub, err := env.expand(what, vm.SubPathExpr)
+	if err != nil {
+		return "", err
+	}
 	if len(sub) >= syscall.PathMax { // the paths of thousands of mounts may be in memory before the first is used
 		return "", fmt.Errorf("%s must expand to fewer than %d bytes", what, syscall.PathMax)
 	}
-	return sub, err
+	return sub, env.grow(what, sub) // the container's record holds the paths too
 }
 
 // recursive reports whether the mounts below a volume are read-only too.

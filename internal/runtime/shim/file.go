@@ -26,7 +26,11 @@ const maxEndedRecord = 64 << 10
 // TrimRecord removes large variables and arguments from the Record of a container that has ended. Only execs need them, and a pod's
 // init containers could leave 2 MiB each on the disk, outside the pod's limits.
 func TrimRecord(dir string) error {
-	if info, err := os.Stat(filepath.Join(dir, recordFile)); err != nil || info.Size() <= maxEndedRecord {
+	info, err := os.Stat(filepath.Join(dir, recordFile))
+	if os.IsNotExist(err) { // the start has failed
+		return nil
+	}
+	if err != nil || info.Size() <= maxEndedRecord {
 		return err
 	}
 	r, err := ReadRecord(dir)
