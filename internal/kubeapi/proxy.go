@@ -180,10 +180,25 @@ func (c *call) staysBelow(prefix, location string) bool {
 // backend could use them to act as the user.
 func dropCredentials(h http.Header) {
 	h.Del("Authorization")
+	dropTokenProtocols(h)
 	for name := range h {
 		if strings.HasPrefix(name, "Impersonate-") {
 			h.Del(name)
 		}
+	}
+}
+
+// dropTokenProtocols removes the WebSocket subprotocols in which browsers send their token to a Kubernetes API server.
+func dropTokenProtocols(h http.Header) {
+	const name = "Sec-Websocket-Protocol"
+	protocols := strings.Split(strings.Join(h.Values(name), ","), ",")
+	isToken := func(protocol string) bool { return strings.Contains(protocol, "bearer.authorization.k8s.io") }
+	if !slices.ContainsFunc(protocols, isToken) {
+		return
+	}
+	h.Del(name)
+	if others := slices.DeleteFunc(protocols, isToken); len(others) > 0 {
+		h.Set(name, strings.TrimSpace(strings.Join(others, ",")))
 	}
 }
 
