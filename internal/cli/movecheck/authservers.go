@@ -21,12 +21,24 @@ func hostOf(url string) string {
 
 // checkAuthServer reports a route whose authentication server is itself behind the ingress. Other proxies can be told to pass on the
 // X-Forwarded-* headers of their own requests, but ingressd replaces them.
+// It also reports a server whose name only the former proxy could resolve.
 func (s *survey) checkAuthServer(r *route) {
+	for _, url := range r.annotated("auth-url") {
+		if host := hostOf(url); isShortName(host) {
+			s.report.add(CannotRun, r.String(), "its auth-url names a Service without its namespace; write http://%s%s", host, inNamespace)
+		}
+	}
 	if !r.isForeign() && slices.ContainsFunc(r.annotated("auth-url"), s.leadsToIngress) {
 		s.report.add(NotChecked, r.String(), "its auth-url leads through the ingress, so the server would see its own host and a "+
 			"private address, and may then skip authentication; name the server's Service instead, as in http://NAME.NAMESPACE.svc/PATH")
 	}
 }
+
+// inNamespace completes the name of a Service.
+const inNamespace = ".NAMESPACE.svc"
+
+// isShortName reports whether a host is a single label, and not a variable or an IPv6 address.
+func isShortName(host string) bool { return host != "" && !strings.ContainsAny(host, ".$[:") }
 
 // leadsToIngress reports whether a URL has the request's own host, or a host that a route names.
 func (s *survey) leadsToIngress(url string) bool {

@@ -92,6 +92,21 @@ func (s *survey) checkUnserved(r *route) {
 	}
 }
 
+// checkDefaultClass reports an Ingress that only its default class keeps private. An Ingress that names a missing class is not served,
+// but an Ingress without a class is served at the shared address.
+func (s *survey) checkDefaultClass(r *route) {
+	if r.resource != ingressResource || r.class == nil || ingressClassOf(r.object) != "" {
+		return
+	}
+	withoutClass := *r
+	withoutClass.class = nil
+	hasPrivateAddress := s.entrance(r.class) != s.entrance(nil) && !isPublic(r.className)
+	if hasPrivateAddress || withoutClass.admitsMoreThan(r) {
+		s.report.add(Open, r, "has no class, so it loses the address and the protections of the default IngressClass whenever that is "+
+			"missing, as during the first deployment; first set spec.ingressClassName: %s", r.className)
+	}
+}
+
 // checkTunnel reports the lists of addresses that would see a tunnel instead of its clients.
 func (s *survey) checkTunnel(r *route, guards []guard) {
 	if len(s.settings.Ingress.TrustedProxies.Prefixes()) > 0 || len(r.annotated(allowNames+" "+denyName)) == 0 {
@@ -278,7 +293,7 @@ func (s *survey) checkPaths(r *route) {
 		return
 	}
 	ofHost := slices.DeleteFunc(slices.Clone(s.routes), func(other *route) bool {
-		return other.resource != ingressResource || !other.servesOneOf(r.hosts) || s.entrance(other.class) != s.entrance(r.class)
+		return !s.isBeside(r, other) || !other.servesOneOf(r.hosts)
 	})
 	i := slices.IndexFunc(ofHost, func(other *route) bool { return other.sharesBackend(r) && other.admitsMoreThan(r) })
 	if i < 0 {

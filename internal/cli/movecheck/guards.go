@@ -32,6 +32,8 @@ type guard struct {
 	source string
 	// networks has the entries of an allow list or a deny list, if they are known.
 	networks []netip.Prefix
+	// path is the expression for a path that the guard closes to everybody, or "".
+	path string
 	// atBalancer means that the list is a load balancer's, and so does not apply to pods.
 	atBalancer bool
 	// byEntryPoint means that a private route is kept from an entry point of the proxy, to which a tunnel's pod may lead.
@@ -154,8 +156,16 @@ var harmlessDirectives = lazyregexp.New(`header|timeout|buffer|_log$|^(gzip|brot
 // stringsAndComments matches the parts of a snippet in which a semicolon ends no statement.
 var stringsAndComments = lazyregexp.New(`(?m)(^|\s)("[^"]*"|'[^']*'|#.*)`)
 
+// closedLocation matches a block of nginx that only refuses requests, with its path as the group.
+var closedLocation = lazyregexp.New(`(?m)(?:^|[;{}])\s*location\s+(?:[=~^*]+\s*)?"?\^?(/[^\s{"]*)"?\s*` +
+	`\{(?:\s*(?:deny\s+all|return\s+4\d\d|internal)\s*;)+\s*\}`)
+
 // snippetGuards reads a piece of a proxy's own configuration. A statement that is not known counts as a restriction.
 func snippetGuards(source, snippet string) (list []guard) {
+	for _, match := range closedLocation().FindAllStringSubmatch(snippet, -1) {
+		list = append(list, guard{kind: unknown, source: source, path: match[1]})
+	}
+	snippet = closedLocation().ReplaceAllString(snippet, ";")
 	var allowed, denied []string
 	snippet = stringsAndComments().ReplaceAllString(snippet, " ")
 	for statement := range strings.FieldsFuncSeq(snippet, func(r rune) bool { return strings.ContainsRune(";{}\n", r) }) {

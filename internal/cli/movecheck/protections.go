@@ -40,13 +40,15 @@ func checkProtections(c *cluster, routes []*route, r *report) {
 		guards := s.guards(rt)
 		for _, g := range guards {
 			s.used[g.source] = true
-			s.checkGuard(rt, g)
+			s.checkGuard(rt, g, guards)
 		}
 		s.checkController(rt)
 		s.checkUnserved(rt)
+		s.checkDefaultClass(rt)
 		s.checkTunnel(rt, guards)
 		s.checkAuthServer(rt)
 		s.checkPaths(rt)
+		s.checkPrecedence(rt)
 		s.checkEntryPoints(rt, guards)
 		s.listIfPublic(rt)
 	}
@@ -63,15 +65,28 @@ func checkProtections(c *cluster, routes []*route, r *report) {
 	}
 }
 
-func (s *survey) checkGuard(r *route, g guard) {
+// checkGuard checks one of all the guards of a route.
+func (s *survey) checkGuard(r *route, g guard, all []guard) {
 	switch {
 	case g.kind == filter:
 		s.reportFilter(g)
 	case !s.isReplaced(r, g):
 		s.report.add(Open, r, "has %s by %s; first %s", g.kind, g.source, r.remedy(g))
+	case g.kind == unknown && g.path == "" && !s.hasSpareProtection(r, all):
+		s.report.add(Open, r, "has %s by %s, and its annotations replace only its other protections; first see whom that refuses, add "+
+			"what is missing, and then remove it", g.kind, g.source)
 	case !g.isComparable():
 		s.report.add(NotChecked, r, "has %s by %s; see yourself whether the replacement refuses the same requests", g.kind, g.source)
 	}
+}
+
+// hasSpareProtection reports whether a route would have a kind of protection that none of its known guards needs as its replacement.
+func (s *survey) hasSpareProtection(r *route, guards []guard) bool {
+	isSpare := func(kinds ...guardKind) bool {
+		isNeeded := slices.ContainsFunc(guards, func(g guard) bool { return slices.Contains(kinds, g.kind) })
+		return !isNeeded && s.isReplaced(r, guard{kind: kinds[0]})
+	}
+	return isSpare(login) || isSpare(allowList, private) || isSpare(certificate)
 }
 
 func (s *survey) reportFilter(g guard) {

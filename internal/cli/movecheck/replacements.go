@@ -154,6 +154,10 @@ func (r *route) admitsMoreThan(other *route) bool {
 
 // remedy says how to make replaces true.
 func (r *route) remedy(g guard) string {
+	if g.path != "" {
+		return fmt.Sprintf(`add an Ingress for its hosts with the path %s, the pathType ImplementationSpecific, and the annotations `+
+			`%suse-regex: "true" and denylist-source-range: %s`, g.path, nginx, everybody)
+	}
 	annotate := "annotate it with " + nginx
 	if r.isForeign() {
 		annotate = "write an Ingress or a route for it, with the annotation " + nginx
@@ -177,10 +181,13 @@ func (r *route) remedy(g guard) string {
 
 func loginAnnotations(g guard) string {
 	server, err := url.Parse(g.server)
-	switch {
-	case err != nil || server.Host == "":
+	if err != nil || server.Host == "" {
 		return "auth-url (an authentication server), or auth-type and auth-secret (passwords)"
-	case g.forwards:
+	}
+	if name := server.Hostname(); isShortName(name) {
+		server.Host = strings.Replace(server.Host, name, name+inNamespace, 1)
+	}
+	if g.forwards {
 		return "auth-url: " + server.Redacted() + ` and wherry.dev/auth-forward: "true"`
 	}
 	return "auth-url: " + server.Redacted() + " and its auth-signin"

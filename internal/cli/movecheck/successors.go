@@ -13,6 +13,9 @@ import (
 
 // isReplaced reports whether the routes that would get a route's requests have a replacement for its guard.
 func (s *survey) isReplaced(r *route, g guard) bool {
+	if g.path != "" {
+		return s.isClosed(r, g.path)
+	}
 	if !r.isForeign() {
 		return r.replaces(g)
 	}
@@ -27,6 +30,18 @@ func (s *survey) isReplaced(r *route, g guard) bool {
 		}
 	}
 	return found
+}
+
+// everybody is the deny list that closes a route.
+const everybody = "0.0.0.0/0,::/0"
+
+// isClosed reports whether a path would refuse everybody on all hosts of a route. The path is an expression.
+func (s *survey) isClosed(r *route, path string) bool {
+	return slices.ContainsFunc(s.routes, func(other *route) bool {
+		lacksHost := slices.ContainsFunc(r.hosts, func(host string) bool { return !slices.Contains(other.hosts, host) })
+		hasPath := other.hasExpressions() && slices.Contains(other.paths(), path)
+		return s.isBeside(r, other) && !lacksHost && hasPath && other.replaces(guard{kind: denyList, networks: parseNetworks(everybody)})
+	})
 }
 
 // succeeds reports whether a route would get requests of one of the foreignRoutes, which Wherry does not serve.

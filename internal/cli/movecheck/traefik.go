@@ -184,7 +184,11 @@ func (t *traefik) fileMiddleware(name string) (list []guard) {
 		headers = append(headers, splitList(p.options[prefix+"forwardauth.authresponseheaders"])...)
 	}
 	if len(keys) == 0 {
-		return []guard{{kind: unknown, source: "the middleware " + name + ", which was not read"}}
+		unread := guard{kind: unknown, source: "the middleware " + name + ", which was not read"}
+		if mentions(name, "auth outpost oidc") || hasWord(strings.ReplaceAll(name, "@", "-"), "sso login") {
+			unread.kind = login // authentik creates its Middleware at run time
+		}
+		return []guard{unread}
 	}
 	for _, key := range keys {
 		kind, _, _ := strings.Cut(strings.TrimPrefix(key, prefix), ".")

@@ -1,0 +1,75 @@
+package movecheck
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestPrioritiesOfTraefik(t *testing.T) {
+	priority := func(n string) string { return traefikRouter + "priority: '" + n + "', " }
+	wildcard := func(class string) string {
+		return strings.Replace(ingress("admin", class, "/admin/", withLogin), "a.test", "'*.test'", 1) + ingress("app", class, "/", "")
+	}
+	const lostPath = "default/app (a.test): Wherry ignores router.priority, so Ingress default/api"
+	expectFindings(t, []findingCase{
+		{"protected wildcard", wildcard("traefik"), Open, "default/admin (*.test): would not get the requests for a.test"},
+		{"the host has its own rule", wildcard("traefik") + ingress("own", "traefik", "/admin/", withLogin), Open, ""},
+		{"nginx prefers the host too", wildcard("nginx"), Open, ""},
+		{"high priority", ingress("app", "traefik", "/", priority("1000")+withLogin) + ingress("api", "traefik", "/api", ""), Open, lostPath},
+		{"low priority", ingress("app", "traefik", "/", withLogin) + ingress("api", "traefik", "/api", priority("1")), Open, lostPath},
+		{"public path on purpose", ingress("app", "traefik", "/", withLogin) + ingress("api", "traefik", "/api", priority("1000")), Open, ""},
+		{"both protected", ingress("app", "traefik", "/", priority("1000")+withLogin) + ingress("api", "traefik", "/api", withLogin), Open, ""},
+	})
+}
+
+func TestIngressThatOnlyItsDefaultClassProtects(t *testing.T) {
+	class := func(name, annotations string) string {
+		return ingressClass(name, "wherry.dev/ingress", "ingressclass.kubernetes.io/is-default-class: 'true', "+annotations)
+	}
+	const address = "metallb.io/loadBalancerIPs: 192.168.1.9"
+	const want = "first set spec.ingressClassName: internal"
+	expectFindings(t, []findingCase{
+		{"an address", class("internal", address) + ingress("a", "null", "/", ""), Open, want},
+		{"an allow list", class("internal", withList) + ingress("a", "null", "/", ""), Open, want},
+		{"a named class", class("internal", address) + ingress("a", "internal", "/", ""), Open, ""},
+		{"a public class", class("external", address) + ingress("a", "null", "/", ""), Open, ""},
+		{"a plain class", class("internal", "") + ingress("a", "null", "/", ""), Open, ""},
+	})
+}
+
+func TestOneReplacementSilencesOneProtection(t *testing.T) {
+	with := func(middleware, annotations string) string {
+		return manifest("traefik.io/v1alpha1/Middleware", "lan", "ipAllowList: {sourceRange: [10.1.0.0/16]}") +
+			ingress("a", "traefik", "/", traefikRouter+"middlewares: 'default-lan@kubernetescrd,"+middleware+"', "+annotations)
+	}
+	expectFindings(t, []findingCase{
+		{"a name that says authentication", with("auth-authentik@kubernetescrd", withList), Open, "has authentication by the middleware"},
+		{"another name", with("gate@file", withList), Open, "has a restriction by the middleware gate@file"},
+		{"both replaced", with("gate@file", withList+", "+withLogin), Open, ""},
+	})
+}
+
+func TestPathThatASnippetCloses(t *testing.T) {
+	app := func(annotations string) string {
+		return ingress("app", "nginx", "/", nginx+`server-snippet: 'location ~* "^/metrics" { return 404; }', `+annotations)
+	}
+	closing := func(list string) string {
+		return ingress("closed", "nginx", "/metrics", nginx+"use-regex: 'true', "+nginx+"denylist-source-range: '"+list+"'")
+	}
+	const want = "first add an Ingress for its hosts with the path /metrics"
+	expectFindings(t, []findingCase{
+		{"public application", app(""), Open, want},
+		{"an allow list does not close it", app(withList), Open, want},
+		{"closed", app("") + closing("0.0.0.0/0,::/0"), Open, ""},
+		{"closed for some", app("") + closing("10.0.0.0/8"), Open, want},
+	})
+}
+
+func TestAuthServerWithoutANamespace(t *testing.T) {
+	middleware := manifest("traefik.io/v1alpha1/Middleware", "sso", "forwardAuth: {address: 'http://sso:4181/verify'}")
+	expectFindings(t, []findingCase{
+		{"the remedy", middleware + ingress("a", "traefik", "/", traefikRouter+"middlewares: default-sso@kubernetescrd"),
+			Open, "auth-url: http://sso.NAMESPACE.svc:4181/verify"},
+		{"the annotation", ingress("a", "wherry", "/", nginx+"auth-url: 'http://sso/'"), CannotRun, "http://sso.NAMESPACE.svc"},
+	})
+}
