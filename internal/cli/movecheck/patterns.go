@@ -11,6 +11,8 @@ import (
 var (
 	protocolMatch  = lazyregexp.New(`(?i)header\w*\(.(upgrade|connection|content-type)`)
 	selectiveMatch = lazyregexp.New(`(?i)(header|query|method)\w*\(|![\s(]*(path|host)`)
+	// namesAuthentication matches the usual names of middlewares that authenticate.
+	namesAuthentication = lazyregexp.New(`(?i)auth|outpost|oidc|\bsso\b|(log|sign)-?in`)
 	// namedPath matches a letter after a slash, once the slashes outside the path are gone.
 	namedPath = lazyregexp.New(`/.*[A-Za-z]`)
 )

@@ -10,15 +10,18 @@ func TestPrioritiesOfTraefik(t *testing.T) {
 	wildcard := func(class string) string {
 		return strings.Replace(ingress("admin", class, "/admin/", withLogin), "a.test", "'*.test'", 1) + ingress("app", class, "/", "")
 	}
+	pair := func(root, api string) string {
+		return ingress("app", "traefik", "/", root) + ingress("api", "traefik", "/api", api)
+	}
 	const lostPath = "default/app (a.test): Wherry ignores router.priority, so Ingress default/api"
 	expectFindings(t, []findingCase{
 		{"protected wildcard", wildcard("traefik"), Open, "default/admin (*.test): would not get the requests for a.test"},
 		{"the host has its own rule", wildcard("traefik") + ingress("own", "traefik", "/admin/", withLogin), Open, ""},
 		{"nginx prefers the host too", wildcard("nginx"), Open, ""},
-		{"high priority", ingress("app", "traefik", "/", priority("1000")+withLogin) + ingress("api", "traefik", "/api", ""), Open, lostPath},
-		{"low priority", ingress("app", "traefik", "/", withLogin) + ingress("api", "traefik", "/api", priority("1")), Open, lostPath},
-		{"public path on purpose", ingress("app", "traefik", "/", withLogin) + ingress("api", "traefik", "/api", priority("1000")), Open, ""},
-		{"both protected", ingress("app", "traefik", "/", priority("1000")+withLogin) + ingress("api", "traefik", "/api", withLogin), Open, ""},
+		{"high priority", pair(priority("1000")+withLogin, ""), Open, lostPath},
+		{"low priority", pair(withLogin, priority("1")), Open, lostPath},
+		{"public path on purpose", pair(withLogin, priority("1000")), Open, ""},
+		{"both protected", pair(priority("1000")+withLogin, withLogin), Open, ""},
 	})
 }
 

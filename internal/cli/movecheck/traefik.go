@@ -185,7 +185,7 @@ func (t *traefik) fileMiddleware(name string) (list []guard) {
 	}
 	if len(keys) == 0 {
 		unread := guard{kind: unknown, source: "the middleware " + name + ", which was not read"}
-		if mentions(name, "auth outpost oidc") || hasWord(strings.ReplaceAll(name, "@", "-"), "sso login") {
+		if namesAuthentication().MatchString(name) {
 			unread.kind = login // authentik creates its Middleware at run time
 		}
 		return []guard{unread}
