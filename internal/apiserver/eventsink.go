@@ -138,7 +138,7 @@ func (s *storeWriter) putEvents(ctx context.Context, from admission.EventWriter,
 		refused = nil
 		tries++
 		places := map[string]bool{}
-		noRoom := fullNamespaces(snap, from, batch)
+		noRoom := roomErrors(snap, from, batch)
 		for _, r := range batch {
 			change, err := putEvent(snap, from.Node, r)
 			isNew := change != nil && change.If.Absent
@@ -165,9 +165,8 @@ func (s *storeWriter) putEvents(ctx context.Context, from admission.EventWriter,
 	return refused, err
 }
 
-// fullNamespaces has an error for each namespace of a batch that has no room for Events. A tenant can cause Events without end,
-// by replacing its objects.
-func fullNamespaces(snap *store.Snapshot, from admission.EventWriter, batch []*api.Record) map[string]error {
+// roomErrors checks the room for Events in each namespace of a batch. A tenant can cause Events without end, by replacing its objects.
+func roomErrors(snap *store.Snapshot, from admission.EventWriter, batch []*api.Record) map[string]error {
 	errs := map[string]error{}
 	for _, r := range batch {
 		if _, checked := errs[r.Namespace]; !checked {

@@ -83,7 +83,7 @@ func checkMetadataLengths(r *admission.Request) error {
 	if r.User.InProcess {
 		limit += controllerEntries
 	}
-	// A write adds its manager after this check, so a user must not exchange managers for other entries.
+	// Managers are recorded after this check, so removing one must not make room for a label.
 	grows := entries > oldEntries || managers > oldManagers
 	if n <= limit || !grows {
 		return nil

@@ -159,7 +159,7 @@ func TestManagersCannotBeExchangedForLabels(t *testing.T) {
 	if len(full.GetManagedFields()) == 0 {
 		t.Fatal("the update has recorded no manager")
 	}
-	if _, err := c.update("configmaps", withLabels(5001), ""); !errors.Is(err, apierr.ErrInvalid) {
-		t.Errorf("5,001 labels in place of 5,000 labels and a manager: got %.200v, want %v", err, apierr.ErrInvalid)
+	if _, err := c.update("configmaps", withLabels(5001), ""); !strings.Contains(fmt.Sprint(err), "the limit is 5000") {
+		t.Errorf("5,001 labels in place of 5,000 labels and a manager: got %.200v, want an error about the limit", err)
 	}
 }

@@ -336,12 +336,10 @@ func TestQuotaLimitsTheSizeOfEvents(t *testing.T) {
 		for _, name := range []string{"new", "small"} {
 			wantsForbidden(t, put("demo", name, 100), "8 MiB of Events")
 		}
-		for namespace, want := range map[string]error{"demo": apierr.ErrForbidden, "quiet": nil} {
-			own := &corev1.Event{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "own"}}
-			own.InvolvedObject.Namespace = namespace
-			if err := c.api.As(admin).PutEvents(t.Context(), []*corev1.Event{own}); !errors.Is(err, want) {
-				t.Errorf("an Event of Wherry in %s: got %v, want %v", namespace, err, want)
-			}
+		own := &corev1.Event{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: "own"}}
+		own.InvolvedObject.Namespace = "demo"
+		if err := c.api.As(admin).PutEvents(t.Context(), []*corev1.Event{own}); err != nil {
+			t.Errorf("an Event of Wherry in a namespace that clients have filled: %v", err)
 		}
 		wantsForbidden(t, put("quiet", "new", size), "may take 64 KiB")
 		wants(t, put("quiet", "new", 60<<10), nil, "")
@@ -368,24 +366,30 @@ func TestNodeCannotDisplaceTheEventsOfOthers(t *testing.T) {
 		e.Source.Component = component
 		return e
 	}
-	put := func(user api.User, e *corev1.Event) error {
-		return c.api.As(user).PutEvents(t.Context(), []*corev1.Event{e})
-	}
+	const batchSize = 16
 	ingressd := api.User{Name: "system:serviceaccount:wherry-ingress:ingressd", Groups: admin.Groups}
 	c.must(c.create("resourcequotas", "demo", `{metadata: {name: q}, spec: {hard: {count/pods: 20}}}`))
-	for i, liar := range []api.User{node("n1"), ingressd} {
+	// Each writer finds all its room, whatever the earlier writers have filled.
+	for i, tt := range []struct {
+		writer    api.User
+		component string
+	}{
+		{node("n1"), "job-controller"},
+		{ingressd, "ingressd"},
+		{admin, "job-controller"},
+		{node("n2"), "kubelet"},
+	} {
 		var err error
-		for n := 0; err == nil && n < 600; n++ {
-			err = put(liar, event(fmt.Sprintf("junk-%d-%d", i, n), "ingressd", 16<<10))
-			if err != nil && n < 400 {
-				t.Errorf("%s could write only %d Events of 16 KiB", liar.Name, n)
+		written := 0
+		for ; err == nil && written < 1100; written += batchSize {
+			var batch []*corev1.Event
+			for n := range batchSize {
+				batch = append(batch, event(fmt.Sprintf("e-%d-%d", i, written+n), tt.component, 16<<10))
 			}
+			err = c.api.As(tt.writer).PutEvents(t.Context(), batch)
 		}
-		wantsForbidden(t, err, "8 MiB of Events")
-	}
-	for name, user := range map[string]api.User{"another-node": node("n2"), "controller": admin} {
-		if err := put(user, event(name, "job-controller", 10)); err != nil {
-			t.Errorf("the Event of %s: %v", name, err)
+		if written < 900 || !errors.Is(err, apierr.ErrForbidden) {
+			t.Errorf("%s sent %d Events of 16 KiB and got %v; want a refusal at 16 MiB", tt.writer.Name, written, err)
 		}
 	}
 }

@@ -11,14 +11,18 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// maxEventBytes is the size of the Events in a namespace with a quota from which their writer can add no more.
-const maxEventBytes = 8 << 20
+// The sizes of the Events in a namespace with a quota from which their writer can add no more.
+const (
+	maxClientEventBytes = 8 << 20
+	// maxOwnEventBytes is for Wherry's components. A client can name them as its source, but then fills only half of their room.
+	maxOwnEventBytes = 2 * maxClientEventBytes
+)
 
 // nodeComponent is the source of all Events of nodes.
 const nodeComponent = "kubelet"
 
 // admitEvent keeps an editor from filling the store with Events, which no quota counts. Concurrent writes may exceed
-// maxEventBytes, so each Event must be small.
+// the limit, so each Event must be small.
 func admitEvent(r *Request, e *corev1.Event) error {
 	if r.Snapshot.Count(quotas, e.Namespace) == 0 {
 		return nil
@@ -47,21 +51,34 @@ func CheckRoomForEvents(s *store.Snapshot, namespace string, w EventWriter) erro
 	if s.Count(quotas, namespace) == 0 {
 		return nil
 	}
-	isFull := func(counts func(*api.Record) bool) bool {
-		size := 0
-		for stored := range s.Scan(eventsObject, namespace, api.Key{}) {
-			if counts(stored) {
-				size += stored.Len()
-			}
-		}
-		return size >= maxEventBytes
+	limit := maxClientEventBytes
+	if w.isComponent() {
+		limit = maxOwnEventBytes
 	}
-	// The first pass spares most writes the decoding of Events.
-	if !isFull(func(*api.Record) bool { return true }) || !isFull(func(e *api.Record) bool { return w.isChargedFor(s, e) }) {
+	all := eventBytes(s, namespace, func(*api.Record) bool { return true })
+	if all < limit { // spares most writes the decoding of Events
+		return nil
+	}
+	charged := eventBytes(s, namespace, func(e *api.Record) bool { return w.isChargedFor(s, e) })
+	if charged < limit {
 		return nil
 	}
 	return apierr.Forbidden(eventsObject, "", fmt.Errorf(
-		"a namespace with a ResourceQuota may have %d MiB of Events: delete some, or wait until they expire", maxEventBytes>>20))
+		"a namespace with a ResourceQuota may have %d MiB of Events: delete some, or wait until they expire", limit>>20))
+}
+
+func eventBytes(s *store.Snapshot, namespace string, counts func(*api.Record) bool) (size int) {
+	for stored := range s.Scan(eventsObject, namespace, api.Key{}) {
+		if counts(stored) {
+			size += stored.Len()
+		}
+	}
+	return size
+}
+
+// isComponent reports whether w is a node, ingressd or a controller.
+func (w EventWriter) isComponent() bool {
+	return w.Node != "" || w.User.Name == ingressdUser || w.User.InProcess
 }
 
 // isChargedFor reports whether a stored Event counts against w. Some problems are known only from Events. So each node, ingressd and

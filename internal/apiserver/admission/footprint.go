@@ -13,13 +13,14 @@ import (
 )
 
 // objectMemory is the quota resource that limits the memory of a namespace's objects when they are decoded, as controllers do with
-// all objects of a kind at once. The stored size would not do: a list of empty entries grows fortyfold, and a long text not at all.
+// all objects of a kind at once.
 const objectMemory corev1.ResourceName = "wherry.dev/object-memory"
 
 // freeMemory is the part of each object that objectMemory does not count. Ordinary objects are smaller, so their writes change no counter.
 const freeMemory = 64 << 10
 
-// excessMemory returns an object's usage of objectMemory in bytes, or 0 for nil.
+// excessMemory returns an object's usage of objectMemory in bytes, or 0 for nil. The stored size would not do: a list of empty entries
+// grows fortyfold when it is decoded, and a long text not at all.
 func excessMemory(obj api.Object) int64 {
 	if obj == nil {
 		return 0

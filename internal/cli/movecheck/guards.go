@@ -2,6 +2,7 @@ package movecheck
 
 import (
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -156,16 +157,38 @@ var harmlessDirectives = lazyregexp.New(`header|timeout|buffer|_log$|^(gzip|brot
 // stringsAndComments matches the parts of a snippet in which a semicolon ends no statement.
 var stringsAndComments = lazyregexp.New(`(?m)(^|\s)("[^"]*"|'[^']*'|#.*)`)
 
-// closedLocation matches a block of nginx that only refuses requests, with its path as the group.
-var closedLocation = lazyregexp.New(`(?m)(?:^|[;{}])\s*location\s+(?:[=~^*]+\s*)?"?\^?(/[^\s{"]*)"?\s*` +
+// closedLocation matches a block of nginx that only refuses requests. Its groups are the modifier and the path.
+var closedLocation = lazyregexp.New(`(?m)(?:^|[;{}])\s*location\s+([=~^*]*)\s*"?(\^?/[^\s{"]*)"?\s*` +
 	`\{(?:\s*(?:deny\s+all|return\s+4\d\d|internal)\s*;)+\s*\}`)
+
+var parentheses = lazyregexp.New(`\([^()]*\)`)
+
+// hasOuterAlternatives reports whether an expression may have the form a|b, in which b would need an anchor of its own.
+func hasOuterAlternatives(expression string) bool {
+	return strings.Contains(parentheses().ReplaceAllString(expression, ""), "|")
+}
+
+// locationPath returns the path of an Ingress with use-regex that matches the same requests as a location of nginx.
+func locationPath(modifier, path string) string {
+	switch {
+	case modifier == "=":
+		return regexp.QuoteMeta(path) + "$"
+	case !strings.HasPrefix(modifier, "~"):
+		return regexp.QuoteMeta(path)
+	case strings.HasPrefix(path, "^"):
+		return path[1:]
+	}
+	return "/(.*/)?" + path[1:] // the expression may match anywhere
+}
 
 // snippetGuards reads a piece of a proxy's own configuration. A statement that is not known counts as a restriction.
 func snippetGuards(source, snippet string) (list []guard) {
 	for _, match := range closedLocation().FindAllStringSubmatch(snippet, -1) {
-		list = append(list, guard{kind: unknown, source: source, path: match[1]})
+		if !hasOuterAlternatives(match[2]) {
+			list = append(list, guard{kind: unknown, source: source, path: locationPath(match[1], match[2])})
+			snippet = strings.Replace(snippet, match[0], ";", 1)
+		}
 	}
-	snippet = closedLocation().ReplaceAllString(snippet, ";")
 	var allowed, denied []string
 	snippet = stringsAndComments().ReplaceAllString(snippet, " ")
 	for statement := range strings.FieldsFuncSeq(snippet, func(r rune) bool { return strings.ContainsRune(";{}\n", r) }) {

@@ -12,7 +12,7 @@ var (
 	protocolMatch  = lazyregexp.New(`(?i)header\w*\(.(upgrade|connection|content-type)`)
 	selectiveMatch = lazyregexp.New(`(?i)(header|query|method)\w*\(|![\s(]*(path|host)`)
 	// namesAuthentication matches the usual names of middlewares that authenticate.
-	namesAuthentication = lazyregexp.New(`(?i)auth|outpost|oidc|\bsso\b|(log|sign)-?in`)
+	namesAuthentication = lazyregexp.New(`(?i)auth|outpost|oidc|\bsso\b|\b(log|sign)-?in\b`)
 	// namedPath matches a letter after a slash, once the slashes outside the path are gone.
 	namedPath = lazyregexp.New(`/.*[A-Za-z]`)
 )

@@ -60,7 +60,7 @@ func (s *survey) isRepeatedFor(r *route, host string) bool {
 
 // outranks reports whether only an explicit priority gives an Ingress the requests for a path of another Ingress on its host.
 func (r *route) outranks(other *route) bool {
-	isExplicit := r.Annotations[traefikRouter+"priority"]+other.Annotations[traefikRouter+"priority"] != ""
+	isExplicit := r.hasPriority() || other.hasPriority()
 	if !isExplicit || !r.sharesHost(other) {
 		return false
 	}
@@ -73,6 +73,8 @@ func (r *route) outranks(other *route) bool {
 	}
 	return false
 }
+
+func (r *route) hasPriority() bool { return r.Annotations[traefikRouter+"priority"] != "" }
 
 // priorityOf returns Traefik's priority for a path of an Ingress that has hosts. The default is the length of the router's rule.
 func (r *route) priorityOf(path string) int {

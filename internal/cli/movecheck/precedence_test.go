@@ -48,6 +48,7 @@ func TestOneReplacementSilencesOneProtection(t *testing.T) {
 	expectFindings(t, []findingCase{
 		{"a name that says authentication", with("auth-authentik@kubernetescrd", withList), Open, "has authentication by the middleware"},
 		{"another name", with("gate@file", withList), Open, "has a restriction by the middleware gate@file"},
+		{"a name that only contains the letters", with("blog-internal@file", withList), Open, "has a restriction"},
 		{"both replaced", with("gate@file", withList+", "+withLogin), Open, ""},
 	})
 }
@@ -66,6 +67,22 @@ func TestPathThatASnippetCloses(t *testing.T) {
 		{"closed", app("") + closing("0.0.0.0/0,::/0"), Open, ""},
 		{"closed for some", app("") + closing("10.0.0.0/8"), Open, want},
 	})
+}
+
+func TestPathsOfClosedLocations(t *testing.T) {
+	for location, want := range map[string]string{
+		`/a.b`:         `/a\.b`,
+		`^~ /a`:        `/a`,
+		`= /`:          `/$`,
+		`~* "^/(a|b)"`: `/(a|b)`,
+		`~ /\.git`:     `/(.*/)?\.git`,
+		`~ ^/a|/b`:     ``,
+	} {
+		list := snippetGuards("", "location "+location+" { deny all; }")
+		if len(list) != 1 || list[0].kind != unknown || list[0].path != want {
+			t.Errorf("location %s: got %+v, want one restriction with the path %q", location, list, want)
+		}
+	}
 }
 
 func TestAuthServerWithoutANamespace(t *testing.T) {

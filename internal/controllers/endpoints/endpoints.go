@@ -231,7 +231,7 @@ func write(
 // isRefusal reports whether a retry would fail too. A tenant can provoke that through the labels of a Service, which a webhook or
 // a policy may deny on a slice with any of these errors.
 func isRefusal(err error) bool {
-	kinds := []error{apierr.ErrTooLarge, apierr.ErrForbidden, apierr.ErrInvalid, apierr.ErrBadRequest}
+	kinds := []error{apierr.ErrTooLarge, apierr.ErrForbidden, apierr.ErrUnauthorized, apierr.ErrInvalid, apierr.ErrBadRequest}
 	return slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }
 

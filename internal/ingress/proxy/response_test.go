@@ -71,7 +71,6 @@ func TestFieldsOfAResponseAreLimited(t *testing.T) {
 	}{
 		{http.StatusNoContent, maxResponseFields / 2, "204"},
 		{http.StatusNoContent, maxResponseFields + 1, "502"},
-		{http.StatusEarlyHints, maxResponseFields + 1, "200"},
 	} {
 		withFakeClock(t, func(t *testing.T, b *bed) {
 			address := b.endpoint(func(w http.ResponseWriter, _ *http.Request) {

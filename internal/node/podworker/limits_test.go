@@ -118,6 +118,7 @@ func TestBusyWorkerKeepsNoEndedPodRunning(t *testing.T) {
 	}
 }
 
+// The fake creates each subPath anew, as a real volume does for a subPathExpr that changes with every restart.
 func TestDirectoriesForSubPathsAreLimited(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		p := podOf(corev1.RestartPolicyAlways, con("a", "false"))

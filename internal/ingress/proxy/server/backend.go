@@ -37,7 +37,7 @@ func (s *Server) PauseWithClients(socket net.Conn) *BackendConn {
 }
 
 // AwaitHeader makes reads take the turns of a namespace, until the caller has got a response or an error and calls done.
-// Bodies need no turns, and could hold them for as long as a client does not read.
+// Bodies take turns only while another response is awaited on their connection, because a slow client would hold the turn.
 func (c *BackendConn) AwaitHeader(namespace string) (done func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
