@@ -93,6 +93,9 @@ func (r stuckRuntime) StartContainer(ctx context.Context, pod string, cfg runtim
 	return r.Runtime.StartContainer(ctx, pod, cfg)
 }
 
+// KillSandbox ends no process, as with cgroup v1.
+func (stuckRuntime) KillSandbox(context.Context, string) error { return nil }
+
 func TestBusyWorkerKeepsNoEndedPodRunning(t *testing.T) {
 	for _, tt := range []struct {
 		name string

@@ -220,5 +220,15 @@ func (s podSandbox) remove(ctx context.Context, uid string, hostNetwork bool) er
 	return s.network.Detach(ctx, uid)
 }
 
+// kill ends the pod's processes without a grace period, also those of a start in progress. It may run in the background.
+func (s podSandbox) kill(ctx context.Context, uid string) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	if err := s.runtime.KillSandbox(ctx, uid); err != nil {
+		return err
+	}
+	return s.runtime.RemoveSandbox(ctx, uid) // until then, cgroup v1 keeps the killed processes frozen with their memory
+}
+
 // releaseIDs undoes acquireIDs. It may run in the background.
 func (s podSandbox) releaseIDs(uid string) error { return s.ranges.release(s.files.root, uid) }

@@ -324,7 +324,7 @@ func (w *Worker) killIfBusy(ctx context.Context, uid string) {
 		if !w.mail.hasUnreadEnd() {
 			continue
 		}
-		if err := w.sandbox.runtime.KillSandbox(ctx, uid); err != nil {
+		if err := w.sandbox.kill(ctx, uid); err != nil {
 			faults.Unlisted(w.log).Warn("kill the pod of a busy worker failed", "err", err)
 		}
 	}
