@@ -38,7 +38,7 @@ type Clone struct {
 // PrepareClone does the work for a clone that needs no freeze; Take does the rest. The tree must stay open until the clone is
 // closed. Without room, PrepareClone fails with ErrNoRoom.
 func (m *Mounter) PrepareClone(t *Tree) (*Clone, error) {
-	if !m.space.HasRoom() {
+	if !m.space.obtainRoom() {
 		return nil, ErrNoRoom
 	}
 	c := &Clone{files: m.files, stacks: m.stacks, origin: t.device}

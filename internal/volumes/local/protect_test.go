@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -165,5 +166,78 @@ func TestOnlyFileSystemsWithFilesAreProtected(t *testing.T) {
 	}
 	if protected, err := b.d.Trash.Protected(time.Now()); err != nil || len(protected) != 1 || protected[0].Handle != "used" {
 		t.Errorf("the protected volumes are %v, %v; want only the volume with a file", protected, err)
+	}
+}
+
+// fillWithScratch leaves six deleted ephemeral volumes of 10 MiB in the trash. No quota counts them.
+func (b *bed) fillWithScratch() {
+	b.Helper()
+	for i := range 6 {
+		b.no(b.write(fmt.Sprint("scratch", i), 10, 10))
+		b.no(b.d.Trash.Delete(fmt.Sprint("scratch", i), "scratch"))
+	}
+}
+
+func (b *bed) isInTrash(handle string) bool {
+	b.Helper()
+	list, err := b.d.Trash.List()
+	b.no(err)
+	return slices.ContainsFunc(list, func(v Stored) bool { return v.Handle == handle })
+}
+
+func TestSnapshotTakesOnlyWorthlessTrash(t *testing.T) {
+	for _, tt := range []struct {
+		name    string
+		about   string
+		claimed int64
+		want    error
+	}{
+		{"ephemeral volumes", "scratch", 20 * mib, nil},
+		{"deleted claims", "photos", 20 * mib, unix.ENOSPC},
+		{"claims need the space", "scratch", 85 * mib, unix.ENOSPC},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			b, _ := protectingBed(t)
+			b.no(b.write("pv", 20, 15))
+			for i := range 6 {
+				handle := fmt.Sprint("deleted", i)
+				b.no(b.write(handle, 10, 10))
+				b.no(b.d.Trash.Delete(handle, tt.about))
+				b.backdate(2*day, trashDir, handle, aboutFile)
+			}
+			r := b.request("a")
+			r.Claimed = func() (int64, error) { return tt.claimed, nil }
+			if err := b.d.Snapshots.Take(t.Context(), r); !errors.Is(err, tt.want) {
+				t.Errorf("got %v, want %v", err, tt.want)
+			}
+			if wantsPurge := tt.want == nil; len(b.removed) > 1 || wantsPurge != (len(b.removed) == 1) {
+				t.Errorf("removed %q, want one volume if the snapshot is taken, and otherwise none", b.removed)
+			}
+		})
+	}
+}
+
+func TestWorthlessTrashGoesBeforeDeletedData(t *testing.T) {
+	b, _ := protectingBed(t)
+	b.trashed("photos", 20, 20)
+	b.backdate(2*day, trashDir, "photos", aboutFile)
+	b.fillWithScratch()
+	b.no(b.write("new", 20, 1))
+	if !b.isInTrash("photos") || len(b.removed) == 0 {
+		t.Errorf("removed %q, want only ephemeral volumes", b.removed)
+	}
+}
+
+func TestWorthlessTrashBlocksNoClone(t *testing.T) {
+	b, disk := protectingBed(t)
+	b.fillWithScratch()
+	free, err := b.d.Space.unused()
+	b.no(err)
+	b.no(os.WriteFile(filepath.Join(disk, "ballast"), make([]byte, free+mib), 0o600))
+	if b.d.Space.HasRoom() {
+		t.Fatal("the disk is not full")
+	}
+	if !b.d.Space.obtainRoom() || len(b.removed) != 1 {
+		t.Errorf("removed %q, want room from one volume", b.removed)
 	}
 }

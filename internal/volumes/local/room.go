@@ -18,9 +18,19 @@ func (s *Space) HasRoom() bool {
 	return err == nil && free > 0
 }
 
+// obtainRoom is HasRoom, but purges worthless trash if that makes room.
+func (s *Space) obtainRoom() bool {
+	if s.HasRoom() {
+		return true
+	}
+	defer s.lock()()
+	spare, err := s.makeSpareLocked(0, 1)
+	return err == nil && spare > 0
+}
+
 // WhileRoom calls work with a context that ends with the cause ErrNoRoom before the node is under disk pressure.
 func (s *Space) WhileRoom(ctx context.Context, work func(context.Context) error) error {
-	return whileRoom(ctx, s.HasRoom, work)
+	return whileRoom(ctx, s.obtainRoom, work)
 }
 
 func whileRoom(ctx context.Context, hasRoom func() bool, work func(context.Context) error) error {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/volumes/sparse"
 )
@@ -165,13 +166,28 @@ func (s *Space) makeRoom(need int64) error {
 	// The messages omit the free space: each new figure would be a new Event.
 	switch room := free + SizeOf(trash) + inMargin; {
 	case room >= need:
-		return s.purgeFor(trash, need-free, SpaceForVolume)
+		worthless := filter.Slice(trash, s.isWorthless)
+		return s.purgeFor(slices.Concat(worthless, slices.DeleteFunc(trash, s.isWorthless)), need-free, SpaceForVolume)
 	case room+held >= need:
 		return fmt.Errorf("the volume needs %d more bytes in %s, but %s: %w", need, s.files.root, messages.SpaceProtected(), unix.ENOSPC)
 	default:
 		return fmt.Errorf("the volume needs %d more bytes, which are not free for volumes in %s: "+
 			"free space on that disk, or take a claim to another node with `wherry volume move`: %w", need, s.files.root, unix.ENOSPC)
 	}
+}
+
+// reclaimLocked purges volumes that nobody would miss, until need more bytes are free. No quota counts these volumes, so they must not
+// keep anybody from making a copy. It purges nothing if they are too small.
+func (s *Space) reclaimLocked(need int64) error {
+	trash, err := s.trimTrash()
+	if err != nil {
+		return err
+	}
+	worthless := filter.Slice(trash, s.isWorthless)
+	if SizeOf(worthless) < need {
+		return nil
+	}
+	return s.purgeFor(worthless, need, SpaceForVolume)
 }
 
 // trimTrash trims the volumes in the trash, which may still have been attached when they were deleted. It returns the
@@ -188,7 +204,7 @@ func (s *Space) trimTrash() (trash []Stored, err error) {
 	return trash, nil
 }
 
-// purgeFor purges the oldest volumes that free need bytes, except those that the later ones make unnecessary.
+// purgeFor purges the first volumes that free need bytes, except those that the later ones make unnecessary.
 func (s *Space) purgeFor(trash []Stored, need int64, why Reason) error {
 	n := 0
 	for ; n < len(trash) && need > 0; n++ {
@@ -239,11 +255,7 @@ func (s *Space) Capacity() (int64, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	free, err := s.unused()
-	if err != nil {
-		return 0, err
-	}
-	taken, err := s.takenLocked()
+	free, taken, err := s.usageLocked()
 	if err != nil {
 		return 0, err
 	}
@@ -270,28 +282,46 @@ func (s *Space) takenLocked() (total int64, err error) {
 	return total - held, err
 }
 
-// spare returns how many bytes a copy may take, so that the trash stays and Capacity does not fall below claimed.
+// spare returns how many bytes a copy may take, so that the trash stays and Capacity does not fall below claimed. It first tries to
+// reclaim what is missing for a result of at least 0.
 func (s *Space) spare(claimed int64) (int64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.spareLocked(claimed)
+	return s.makeSpareLocked(claimed, 0)
 }
 
-func (s *Space) spareLocked(claimed int64) (int64, error) {
-	free, err := s.unused()
+// makeSpareLocked is spare for a result of at least want.
+func (s *Space) makeSpareLocked(claimed, want int64) (int64, error) {
+	free, taken, err := s.usageLocked()
 	if err != nil {
 		return 0, err
 	}
-	taken, err := s.takenLocked()
+	isShort := free < want
+	leavesRoomForClaims := free+taken-claimed >= want
+	if isShort && leavesRoomForClaims {
+		if err := s.reclaimLocked(want - free); err != nil {
+			return 0, err
+		}
+		free, taken, err = s.usageLocked()
+	}
 	return free - max(claimed-taken, 0), err
 }
 
+// usageLocked returns the results of unused and takenLocked.
+func (s *Space) usageLocked() (free, taken int64, err error) {
+	if free, err = s.unused(); err != nil {
+		return 0, 0, err
+	}
+	taken, err = s.takenLocked()
+	return free, taken, err
+}
+
 // allocateCopy returns a file without a name that has the space for a copy, and calls taken, unless that is nil. Unlike a volume, a
-// copy takes no space from the trash. claimed is as for spare, and remedy is the advice if there is no room.
+// copy purges only worthless trash. claimed is as for spare, and remedy is the advice if there is no room.
 func (s *Space) allocateCopy(layout sparse.Layout, claimed int64, remedy string, taken func()) (*os.File, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if spare, err := s.spareLocked(claimed); err != nil {
+	if spare, err := s.makeSpareLocked(claimed, layout.Bytes()); err != nil {
 		return nil, err
 	} else if spare < layout.Bytes() {
 		return nil, fmt.Errorf("the copy needs %d bytes, but only %d in %s are neither used nor reserved for claims: %s: %w",
