@@ -160,7 +160,7 @@ func (c *Catalog) attach(e *Entry, v *corev1.PersistentVolume, claim *corev1.Per
 	e.Volume = v
 	e.Node = claims.Home(v)
 	e.Created = v.CreationTimestamp.Time
-	e.Chosen = e.Chosen || claims.Chosen(v) // the volume shows only its last transfer
+	e.Chosen = e.Chosen || claims.Admitted(v) // the volume shows only its last transfer
 	e.Claim = template(claim, v)
 	c.schedule(e)
 }

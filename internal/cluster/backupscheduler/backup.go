@@ -76,7 +76,7 @@ func (v view) prepareVolume(ctx context.Context, e *backupcatalog.Entry) (*backu
 	case !v.settled(e):
 		return nil, errors.New("its data are still on their way: `wherry volume list` shows them")
 	}
-	if e.KeyID == "" && !e.Backup.Pending() && !claims.Chosen(e.Volume) { // an administrator has admitted chosen data
+	if e.KeyID == "" && !e.Backup.Pending() && !claims.Admitted(e.Volume) {
 		if err := v.CheckShare(e.Claim.Namespace); err != nil {
 			return nil, err
 		}

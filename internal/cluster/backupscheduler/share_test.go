@@ -319,3 +319,24 @@ func TestLargeClaimsBlockNoRequest(t *testing.T) {
 		})
 	}
 }
+
+// An editor causes a revert with wherry.dev/auto-rollback=data and an update that fails.
+func TestRollbackLiftsNoShare(t *testing.T) {
+	run(t, "reverted claims", func(b *bed) {
+		for i := range backupcatalog.MaxDeleted + 10 {
+			name := b.addClaim(fmt.Sprint("claim", i), "n1")
+			v := b.entry(name).Volume.DeepCopy()
+			v.Annotations[claims.TransferAnnotation] = `{"id": "a", "kind": "Revert", "state": "Done"}`
+			b.put("persistentvolumes", v)
+			b.backUp(name, "text", fromClone)
+			b.deleteClaim(name)
+		}
+		n := 0
+		for _, e := range b.view().Claims() {
+			if !e.Current() && e.KeyID != "" {
+				n++
+			}
+		}
+		b.equal("backups of deleted claims", n, backupcatalog.MaxDeleted)
+	})
+}
