@@ -138,15 +138,15 @@ func (s *storeWriter) putEvents(ctx context.Context, from admission.EventWriter,
 		refused = nil
 		tries++
 		places := map[string]bool{}
-		noRoom := roomErrors(snap, from, batch)
+		checkRoom := roomChecker(snap, from)
 		for _, r := range batch {
 			change, err := putEvent(snap, from.Node, r)
-			isNew := change != nil && change.If.Absent
+			if isNew := change != nil && change.If.Absent; isNew {
+				err = checkRoom(r)
+			}
 			switch {
 			case err != nil:
 				refused = append(refused, err)
-			case isNew && noRoom[r.Namespace] != nil:
-				refused = append(refused, noRoom[r.Namespace])
 			case change != nil:
 				c.Changes = append(c.Changes, *change)
 				places[r.Namespace] = true
@@ -165,15 +165,21 @@ func (s *storeWriter) putEvents(ctx context.Context, from admission.EventWriter,
 	return refused, err
 }
 
-// roomErrors checks the room for Events in each namespace of a batch. A tenant can cause Events without end, by replacing its objects.
-func roomErrors(snap *store.Snapshot, from admission.EventWriter, batch []*api.Record) map[string]error {
-	errs := map[string]error{}
-	for _, r := range batch {
-		if _, checked := errs[r.Namespace]; !checked {
-			errs[r.Namespace] = admission.CheckRoomForEvents(snap, r.Namespace, from)
-		}
+// roomChecker returns a function that checks the room for a new Event, and remembers its results. A tenant can cause Events without
+// end, by replacing its objects.
+func roomChecker(snap *store.Snapshot, from admission.EventWriter) func(*api.Record) error {
+	type room struct {
+		namespace string
+		isAlarm   bool
 	}
-	return errs
+	results := map[room]error{}
+	return func(r *api.Record) error {
+		key := room{r.Namespace, admission.IsAlarm(r.Index.Fields.Get("type"), r.Index.Fields.Get("source"))}
+		if _, checked := results[key]; !checked {
+			results[key] = admission.CheckRoomForEvents(snap, key.namespace, from, key.isAlarm)
+		}
+		return results[key]
+	}
 }
 
 // putEvent returns the change that writes an event, or nil if the event is

@@ -364,6 +364,7 @@ func TestNodeCannotDisplaceTheEventsOfOthers(t *testing.T) {
 		e := &corev1.Event{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: name}, Message: strings.Repeat("x", size)}
 		e.InvolvedObject.Namespace = "demo"
 		e.Source.Component = component
+		e.Type = corev1.EventTypeWarning
 		return e
 	}
 	const batchSize = 16
@@ -376,6 +377,7 @@ func TestNodeCannotDisplaceTheEventsOfOthers(t *testing.T) {
 	}{
 		{node("n1"), "job-controller"},
 		{ingressd, "ingressd"},
+		{admin, "default-scheduler"},
 		{admin, "job-controller"},
 		{node("n2"), "kubelet"},
 	} {

@@ -35,10 +35,16 @@ func admitEvent(r *Request, e *corev1.Event) error {
 	if old, isUpdate := r.Old.(*corev1.Event); isUpdate && sizeWithoutVersion(e) <= sizeWithoutVersion(old) {
 		return nil
 	}
-	return CheckRoomForEvents(r.Snapshot, e.Namespace, EventWriter{User: r.User, Node: r.Node})
+	return CheckRoomForEvents(r.Snapshot, e.Namespace, EventWriter{User: r.User, Node: r.Node}, IsAlarm(e.Type, e.Source.Component))
 }
 
 func sizeWithoutVersion(e *corev1.Event) int { return e.Size() - len(e.ResourceVersion) }
+
+// IsAlarm reports whether a controller's Event may be the only sign of a problem. Such Events have room of their own, because a node can
+// cause the others without end, by deleting its pods.
+func IsAlarm(eventType, source string) bool {
+	return eventType == corev1.EventTypeWarning && source != corev1.DefaultSchedulerName
+}
 
 // EventWriter is the sender of Events. Node is its name if User is a node.
 type EventWriter struct {
@@ -46,8 +52,9 @@ type EventWriter struct {
 	Node string
 }
 
-// CheckRoomForEvents returns an error if a namespace has a quota, and too many Events that count against w.
-func CheckRoomForEvents(s *store.Snapshot, namespace string, w EventWriter) error {
+// CheckRoomForEvents returns an error if a namespace has a quota, and too many Events that count against w. isAlarm describes the
+// new Event, see IsAlarm.
+func CheckRoomForEvents(s *store.Snapshot, namespace string, w EventWriter, isAlarm bool) error {
 	if s.Count(quotas, namespace) == 0 {
 		return nil
 	}
@@ -59,7 +66,7 @@ func CheckRoomForEvents(s *store.Snapshot, namespace string, w EventWriter) erro
 	if all < limit { // spares most writes the decoding of Events
 		return nil
 	}
-	charged := eventBytes(s, namespace, func(e *api.Record) bool { return w.isChargedFor(s, e) })
+	charged := eventBytes(s, namespace, func(e *api.Record) bool { return w.isChargedFor(s, e, isAlarm) })
 	if charged < limit {
 		return nil
 	}
@@ -83,7 +90,7 @@ func (w EventWriter) isComponent() bool {
 
 // isChargedFor reports whether a stored Event counts against w. Some problems are known only from Events. So each node, ingressd and
 // the controllers have room of their own, and root on one node cannot silence the others.
-func (w EventWriter) isChargedFor(s *store.Snapshot, stored *api.Record) bool {
+func (w EventWriter) isChargedFor(s *store.Snapshot, stored *api.Record, isAlarm bool) bool {
 	source := stored.Index.Fields.Get("source")
 	switch {
 	case w.Node != "":
@@ -95,7 +102,8 @@ func (w EventWriter) isChargedFor(s *store.Snapshot, stored *api.Record) bool {
 	case w.User.Name == ingressdUser:
 		return source == routing.Name
 	case w.User.InProcess:
-		return source != nodeComponent && source != routing.Name
+		isControllers := source != nodeComponent && source != routing.Name
+		return isControllers && IsAlarm(stored.Index.Fields.Get("type"), source) == isAlarm
 	default:
 		return true // a client can name any source
 	}
