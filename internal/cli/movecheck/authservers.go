@@ -25,7 +25,8 @@ func hostOf(url string) string {
 func (s *survey) checkAuthServer(r *route) {
 	for _, url := range r.annotated("auth-url") {
 		if host := hostOf(url); isShortName(host) {
-			s.report.add(CannotRun, r.String(), "its auth-url names a Service without its namespace; write http://%s%s", host, inNamespace)
+			s.report.add(CannotRun, r.String(), "its auth-url names a Service without its namespace; "+
+				"replace only the host %s with %[1]s%s", host, inNamespace)
 		}
 	}
 	if !r.isForeign() && slices.ContainsFunc(r.annotated("auth-url"), s.leadsToIngress) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/api/support"
+	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 )
 
 // The checks in this file find routes that lose no protection, and yet would get requests from more clients.
@@ -92,19 +93,24 @@ func (s *survey) checkUnserved(r *route) {
 	}
 }
 
-// checkDefaultClass reports an Ingress that only its default class keeps private. An Ingress that names a missing class is not served,
-// but an Ingress without a class is served at the shared address.
-func (s *survey) checkDefaultClass(r *route) {
-	if r.resource != ingressResource || r.class == nil || ingressClassOf(r.object) != "" {
+// checkMissingClass reports an Ingress that only its IngressClass keeps private, and that is served even while the IngressClass is missing.
+func (s *survey) checkMissingClass(r *route) {
+	if r.resource != ingressResource || r.class == nil || !ingresses.IsBuiltInClass(ingressClassOf(r.object)) {
 		return
 	}
 	withoutClass := *r
 	withoutClass.class = nil
 	hasPrivateAddress := s.entrance(r.class) != s.entrance(nil) && !isPublic(r.className)
-	if hasPrivateAddress || withoutClass.admitsMoreThan(r) {
-		s.report.add(Open, r, "has no class, so it loses the address and the protections of the default IngressClass whenever that is "+
-			"missing, as during the first deployment; first set spec.ingressClassName: %s", r.className)
+	losesAddress := hasPrivateAddress && !withoutClass.replaces(guard{kind: private})
+	if !losesAddress && !withoutClass.admitsMoreThan(r) {
+		return
 	}
+	remedy := "set spec.ingressClassName: " + r.className
+	if ingresses.IsBuiltInClass(r.className) {
+		remedy = "give the IngressClass another name, such as internal, and set that in spec.ingressClassName"
+	}
+	s.report.add(Open, r, "would be served without the address and the protections of its IngressClass whenever that is missing, as "+
+		"during the first deployment; first %s", remedy)
 }
 
 // checkTunnel reports the lists of addresses that would see a tunnel instead of its clients.

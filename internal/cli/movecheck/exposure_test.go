@@ -58,19 +58,19 @@ func TestTunnelThatForwardsOnlyTCP(t *testing.T) {
 func TestProtectionsThatATunnelGetsPast(t *testing.T) {
 	const privateNetworks = nginx + "allowlist-source-range: '10.0.0.0/8,192.168.0.0/16'"
 	const ranges = "service.beta.kubernetes.io/load-balancer-source-ranges: 192.168.1.0/24"
-	class := ingressClass("traefik", "traefik.io/ingress-controller", "metallb.io/loadBalancerIPs: 192.168.1.9, "+ranges)
+	class := ingressClass("edge", "traefik.io/ingress-controller", "metallb.io/loadBalancerIPs: 192.168.1.9, "+ranges)
 	trusted := manifest("v1/ConfigMap", "wherry, namespace: kube-system", "ingress-trusted-proxies: 10.244.0.0/16")
 	entryPoints := func(annotation string) string {
-		return class + ingress("a", "traefik", "/a/", traefikRouter+"entrypoints: internal, "+annotation) +
-			ingress("b", "traefik", "/b/", traefikRouter+"entrypoints: external")
+		return class + ingress("a", "edge", "/a/", traefikRouter+"entrypoints: internal, "+annotation) +
+			ingress("b", "edge", "/b/", traefikRouter+"entrypoints: external")
 	}
 	const want = "default/a (a.test): would admit the visitors of any tunnel"
 	expectFindings(t, []findingCase{
 		{"source ranges for an entry point", entryPoints(""), Open, "default/a (a.test): has a private address"},
 		{"an allow list for an entry point", entryPoints(withList), Open, ""},
-		{"only source ranges", class + ingress("a", "traefik", "/", "") + trusted, Public, want},
-		{"source ranges and an allow list", class + ingress("a", "traefik", "/", withList), Public, ""},
-		{"source ranges and authentication", class + ingress("a", "traefik", "/", withLogin), Public, ""},
+		{"only source ranges", class + ingress("a", "edge", "/", "") + trusted, Public, want},
+		{"source ranges and an allow list", class + ingress("a", "edge", "/", withList), Public, ""},
+		{"source ranges and authentication", class + ingress("a", "edge", "/", withLogin), Public, ""},
 		{"an allow list with the pods", ingress("a", "nginx", "/", privateNetworks), Public, want},
 		{"the pods are trusted proxies", ingress("a", "nginx", "/", privateNetworks) + trusted, Public, ""},
 	})

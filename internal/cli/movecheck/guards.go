@@ -33,6 +33,8 @@ type guard struct {
 	source string
 	// networks has the entries of an allow list or a deny list, if they are known.
 	networks []netip.Prefix
+	// isGuess means that only the name of the source suggests the kind.
+	isGuess bool
 	// path is the expression for a path that the guard closes to everybody, or "".
 	path string
 	// atBalancer means that the list is a load balancer's, and so does not apply to pods.

@@ -40,3 +40,13 @@ func blocksPaths(kind, regex, replacement string) bool {
 	}
 	return false
 }
+
+// deadEndGuards returns a guard if a rule of an IngressRoute neither leads to an application nor redirects.
+func deadEndGuards(r *route) []guard {
+	for _, rule := range at(r.spec(), "routes") {
+		if text(rule, "services.name") == "noop@internal" && !has(rule, "middlewares") {
+			return []guard{{kind: unknown, source: "its rule for noop@internal"}}
+		}
+	}
+	return nil
+}

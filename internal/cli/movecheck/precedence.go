@@ -16,7 +16,7 @@ func (s *survey) checkPrecedence(r *route) {
 		if !s.isBeside(r, other) || !other.admitsMoreThan(r) {
 			continue
 		}
-		if host := r.coversByWildcard(other); host != "" && !s.isRepeatedFor(r, host) {
+		if host := s.coveredHost(r, other); host != "" && !s.isRepeatedFor(r, host) {
 			s.report.add(Open, r, "would not get the requests for %s, which %s serves with less protection; first add a rule for that "+
 				"host, or protect that Ingress in the same way", host, other.object)
 		}
@@ -38,9 +38,13 @@ func (s *survey) isServedByTraefik(r *route) bool {
 	return mentions(r.controller, "traefik") || slices.ContainsFunc(proxiesOf(s.proxies, r), isTraefik)
 }
 
-// coversByWildcard returns a host of another Ingress that the route matches without naming it, or "".
-func (r *route) coversByWildcard(other *route) string {
-	if len(r.hosts) == 0 { // such a router has a short rule, and so a low priority
+// coveredHost returns a host of another Ingress whose requests r gets without naming that host, or "".
+func (s *survey) coveredHost(r, other *route) string {
+	if len(other.hosts) == 0 {
+		return ""
+	}
+	// A router without a host has a short rule, and so a low priority unless it is given one.
+	if len(r.hosts) == 0 && s.explicitPriority(r) < other.priorityOf("/") {
 		return ""
 	}
 	for _, host := range other.hosts {
@@ -49,6 +53,22 @@ func (r *route) coversByWildcard(other *route) string {
 		}
 	}
 	return ""
+}
+
+// explicitPriority returns the highest priority that is set on an Ingress or on the IngressRoutes that it replaces, or 0.
+func (s *survey) explicitPriority(r *route) int {
+	values := []string{r.Annotations[traefikRouter+"priority"]}
+	for _, former := range s.routes {
+		if former.Kind == "IngressRoute" && r.succeeds(former) {
+			values = append(values, texts(former.spec(), "routes.priority")...)
+		}
+	}
+	highest := 0
+	for _, value := range values {
+		n, _ := strconv.Atoi(value) // 0 if it is not set
+		highest = max(highest, n)
+	}
+	return highest
 }
 
 // isRepeatedFor reports whether an Ingress that names a host has the paths and the protections of r.

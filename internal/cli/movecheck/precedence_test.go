@@ -13,11 +13,21 @@ func TestPrioritiesOfTraefik(t *testing.T) {
 	pair := func(root, api string) string {
 		return ingress("app", "traefik", "/", root) + ingress("api", "traefik", "/api", api)
 	}
+	hostless := func(annotations string) string {
+		return strings.Replace(ingress("metrics", "traefik", "/metrics/", annotations+withList), "host: a.test, ", "", 1) +
+			ingress("app", "traefik", "/", "")
+	}
 	const lostPath = "default/app (a.test): Wherry ignores router.priority, so Ingress default/api"
 	expectFindings(t, []findingCase{
 		{"protected wildcard", wildcard("traefik"), Open, "default/admin (*.test): would not get the requests for a.test"},
 		{"the host has its own rule", wildcard("traefik") + ingress("own", "traefik", "/admin/", withLogin), Open, ""},
 		{"nginx prefers the host too", wildcard("nginx"), Open, ""},
+		{"no host", hostless(""), Open, ""},
+		{"no host, and a priority", hostless(priority("1000")), Open, "default/metrics: would not get the requests for a.test"},
+		{"the priority of its predecessor", hostless("") + traefikRoute("old",
+			"routes: [{match: 'PathPrefix(`/metrics/`)', priority: 1000, services: [{name: app}]}]"), Open, "would not get the requests"},
+		{"dead end", traefikRoute("old", "routes: [{match: 'PathPrefix(`/admin`)', services: [{name: noop@internal}]}]"),
+			Open, "noop@internal"},
 		{"high priority", pair(priority("1000")+withLogin, ""), Open, lostPath},
 		{"low priority", pair(withLogin, priority("1")), Open, lostPath},
 		{"public path on purpose", pair(withLogin, priority("1000")), Open, ""},
@@ -25,7 +35,7 @@ func TestPrioritiesOfTraefik(t *testing.T) {
 	})
 }
 
-func TestIngressThatOnlyItsDefaultClassProtects(t *testing.T) {
+func TestIngressThatIsServedWithoutItsClass(t *testing.T) {
 	class := func(name, annotations string) string {
 		return ingressClass(name, "wherry.dev/ingress", "ingressclass.kubernetes.io/is-default-class: 'true', "+annotations)
 	}
@@ -34,6 +44,8 @@ func TestIngressThatOnlyItsDefaultClassProtects(t *testing.T) {
 	expectFindings(t, []findingCase{
 		{"an address", class("internal", address) + ingress("a", "null", "/", ""), Open, want},
 		{"an allow list", class("internal", withList) + ingress("a", "null", "/", ""), Open, want},
+		{"a built-in name", class("traefik", withList) + ingress("a", "traefik", "/", ""), Open, "give the IngressClass another name"},
+		{"its own allow list", class("traefik", address) + ingress("a", "traefik", "/", withList), Open, ""},
 		{"a named class", class("internal", address) + ingress("a", "internal", "/", ""), Open, ""},
 		{"a public class", class("external", address) + ingress("a", "null", "/", ""), Open, ""},
 		{"a plain class", class("internal", "") + ingress("a", "null", "/", ""), Open, ""},
@@ -47,6 +59,7 @@ func TestOneReplacementSilencesOneProtection(t *testing.T) {
 	}
 	expectFindings(t, []findingCase{
 		{"a name that says authentication", with("auth-authentik@kubernetescrd", withList), Open, "has authentication by the middleware"},
+		{"its headers are unknown", with("auth-authentik@kubernetescrd", withList+", "+withLogin), NotChecked, "auth-response-headers"},
 		{"another name", with("gate@file", withList), Open, "has a restriction by the middleware gate@file"},
 		{"a name that only contains the letters", with("blog-internal@file", withList), Open, "has a restriction"},
 		{"both replaced", with("gate@file", withList+", "+withLogin), Open, ""},
@@ -60,12 +73,14 @@ func TestPathThatASnippetCloses(t *testing.T) {
 	closing := func(list string) string {
 		return ingress("closed", "nginx", "/metrics", nginx+"use-regex: 'true', "+nginx+"denylist-source-range: '"+list+"'")
 	}
-	const want = "first add an Ingress for its hosts with the path /metrics"
+	const want = "the same class and hosts, the path /metrics,"
 	expectFindings(t, []findingCase{
 		{"public application", app(""), Open, want},
 		{"an allow list does not close it", app(withList), Open, want},
 		{"closed", app("") + closing("0.0.0.0/0,::/0"), Open, ""},
-		{"closed for some", app("") + closing("10.0.0.0/8"), Open, want},
+		{"a longer expression wins", app("") + closing("0.0.0.0/0,::/0") + ingress("b", "nginx", "'/(m|n).+/x'", nginx+"use-regex: 'true'"),
+			Open, "the path /metrics()(),"},
+		{"closed for some", app("") + closing("10.0.0.0/8"), Open, "the path /metrics(),"},
 	})
 }
 
@@ -90,6 +105,7 @@ func TestAuthServerWithoutANamespace(t *testing.T) {
 	expectFindings(t, []findingCase{
 		{"the remedy", middleware + ingress("a", "traefik", "/", traefikRouter+"middlewares: default-sso@kubernetescrd"),
 			Open, "auth-url: http://sso.NAMESPACE.svc:4181/verify"},
-		{"the annotation", ingress("a", "wherry", "/", nginx+"auth-url: 'http://sso/'"), CannotRun, "http://sso.NAMESPACE.svc"},
+		{"the annotation", ingress("a", "wherry", "/", nginx+"auth-url: 'http://sso/'"),
+			CannotRun, "only the host sso with sso.NAMESPACE.svc"},
 	})
 }

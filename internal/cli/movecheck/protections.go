@@ -44,7 +44,7 @@ func checkProtections(c *cluster, routes []*route, r *report) {
 		}
 		s.checkController(rt)
 		s.checkUnserved(rt)
-		s.checkDefaultClass(rt)
+		s.checkMissingClass(rt)
 		s.checkTunnel(rt, guards)
 		s.checkAuthServer(rt)
 		s.checkPaths(rt)
@@ -70,11 +70,18 @@ func (s *survey) checkGuard(r *route, g guard, all []guard) {
 	switch {
 	case g.kind == filter:
 		s.reportFilter(g)
+	case g.path != "" && !s.isReplaced(r, g):
+		s.report.add(Open, r, "has %s by %s; first add an Ingress with the same class and hosts, the path %s, the pathType "+
+			`ImplementationSpecific, and the annotations %suse-regex: "true" and denylist-source-range: %s`, g.kind, g.source,
+			s.closingPath(r, g.path), nginx, everybody)
 	case !s.isReplaced(r, g):
 		s.report.add(Open, r, "has %s by %s; first %s", g.kind, g.source, r.remedy(g))
 	case g.kind == unknown && g.path == "" && !s.hasSpareProtection(r, all):
 		s.report.add(Open, r, "has %s by %s, and its annotations replace only its other protections; first see whom that refuses, add "+
 			"what is missing, and then remove it", g.kind, g.source)
+	case g.isGuess:
+		s.report.add(NotChecked, r, "has %s by %s; see yourself whether that also has an allow list, and put the headers that it sets "+
+			"for the application into auth-response-headers, or clients can forge them", g.kind, g.source)
 	case !g.isComparable():
 		s.report.add(NotChecked, r, "has %s by %s; see yourself whether the replacement refuses the same requests", g.kind, g.source)
 	}

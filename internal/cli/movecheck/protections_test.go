@@ -267,13 +267,16 @@ func TestTraefikRefusesWithoutAProtection(t *testing.T) {
 // A tunnel in the cluster passes the source ranges of a load balancer.
 func TestSourceRangesReplaceNoListOfAProxy(t *testing.T) {
 	const ranges = "service.beta.kubernetes.io/load-balancer-source-ranges: 10.1.0.0/16"
-	class := ingressClass("nginx", "k8s.io/ingress-nginx", "metallb.io/loadBalancerIPs: 10.1.0.9, "+ranges)
+	class := ingressClass("edge", "k8s.io/ingress-nginx", "metallb.io/loadBalancerIPs: 10.1.0.9, "+ranges)
+	proxy := func(config string) string {
+		return strings.Replace(nginxWith(config, ""), "ingressClassName: nginx", "ingressClassName: edge", 1)
+	}
 	service := manifest("v1/Service", "proxy", "type: LoadBalancer, selector: {app: proxy}, loadBalancerSourceRanges: [10.1.0.0/16]")
 	expectFindings(t, []findingCase{
 		{"Gateway", annotate(envoy("SecurityPolicy", onGateway, envoyList), "GATEWAY", ranges), Open, "an allow list"},
-		{"class", class + nginxWith("whitelist-source-range: 10.1.0.0/16", ""), Open, "an allow list"},
-		{"former ranges", class + nginxWith("", "") + service, Open, ""},
-		{"two paths", class + ingress("a", "nginx", "/admin", "") + ingress("b", "nginx", "/", ""), Open, ""},
+		{"class", class + proxy("whitelist-source-range: 10.1.0.0/16"), Open, "an allow list"},
+		{"former ranges", class + proxy("") + service, Open, ""},
+		{"two paths", class + ingress("a", "edge", "/admin", "") + ingress("b", "edge", "/", ""), Open, ""},
 	})
 }
 

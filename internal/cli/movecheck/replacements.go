@@ -154,10 +154,6 @@ func (r *route) admitsMoreThan(other *route) bool {
 
 // remedy says how to make replaces true.
 func (r *route) remedy(g guard) string {
-	if g.path != "" {
-		return fmt.Sprintf(`add an Ingress for its hosts with the path %s, the pathType ImplementationSpecific, and the annotations `+
-			`%suse-regex: "true" and denylist-source-range: %s`, g.path, nginx, everybody)
-	}
 	annotate := "annotate it with " + nginx
 	if r.isForeign() {
 		annotate = "write an Ingress or a route for it, with the annotation " + nginx
@@ -194,6 +190,9 @@ func loginAnnotations(g guard) string {
 }
 
 func headersAnnotation(g guard) string {
+	if g.isGuess {
+		return "; with auth-url, put the headers that the server sets into auth-response-headers, or clients can forge them"
+	}
 	if len(g.headers) == 0 {
 		return ""
 	}

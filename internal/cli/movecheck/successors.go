@@ -39,9 +39,31 @@ const everybody = "0.0.0.0/0,::/0"
 func (s *survey) isClosed(r *route, path string) bool {
 	return slices.ContainsFunc(s.routes, func(other *route) bool {
 		lacksHost := slices.ContainsFunc(r.hosts, func(host string) bool { return !slices.Contains(other.hosts, host) })
-		hasPath := other.hasExpressions() && slices.Contains(other.paths(), path)
-		return s.isBeside(r, other) && !lacksHost && hasPath && other.replaces(guard{kind: denyList, networks: parseNetworks(everybody)})
+		hasPath := other.hasExpressions() && slices.Contains(other.paths(), s.closingPath(r, path))
+		return s.isBeside(r, other) && !lacksHost && hasPath && other.refusesEverybody()
 	})
+}
+
+// closingPath returns an expression that matches like path, and takes precedence over the paths of r's hosts that could match the same
+// requests. The longest path wins, so closingPath appends empty groups.
+func (s *survey) closingPath(r *route, path string) string {
+	literal := path[:strings.IndexAny(path+"$", `\.[(*+?{$`)]
+	for _, other := range s.routes {
+		if !s.isBeside(r, other) || !other.servesOneOf(r.hosts) || other.refusesEverybody() {
+			continue
+		}
+		for _, rival := range other.paths() {
+			mayOverlap := other.hasExpressions() || strings.HasPrefix(rival, literal)
+			for mayOverlap && len(path) <= len(rival) {
+				path += "()"
+			}
+		}
+	}
+	return path
+}
+
+func (r *route) refusesEverybody() bool {
+	return r.replaces(guard{kind: denyList, networks: parseNetworks(everybody)})
 }
 
 // succeeds reports whether a route would get requests of one of the foreignRoutes, which Wherry does not serve.

@@ -38,6 +38,7 @@ func (t *traefik) guards(r *route) (list []guard) {
 		names = append(names, qualified(r.Namespace, at(r.spec(), "routes.services.middlewares")...)...)
 		list = t.parentGuards(r)
 		options = append(options, qualified(r.Namespace, at(r.spec(), "tls.options")...)...)
+		list = append(list, deadEndGuards(r)...)
 		list = append(list, matchGuards(strings.Join(texts(r.spec(), "routes.match"), " "))...)
 	}
 	for _, p := range t.proxies {
@@ -187,6 +188,7 @@ func (t *traefik) fileMiddleware(name string) (list []guard) {
 		unread := guard{kind: unknown, source: "the middleware " + name + ", which was not read"}
 		if namesAuthentication().MatchString(name) {
 			unread.kind = login // authentik creates its Middleware at run time
+			unread.isGuess = true
 		}
 		return []guard{unread}
 	}

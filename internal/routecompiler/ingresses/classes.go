@@ -25,8 +25,12 @@ func Ours(ing *networkingv1.Ingress, classes []*networkingv1.IngressClass) bool 
 	if foreign(name, classes) { // Wherry must not publish what was meant for another controller
 		return false
 	}
-	builtIn := slices.Contains([]string{"", Class, "nginx", "traefik"}, name)
-	return builtIn || slices.ContainsFunc(classes, func(c *networkingv1.IngressClass) bool { return c.Name == name })
+	return IsBuiltInClass(name) || slices.ContainsFunc(classes, func(c *networkingv1.IngressClass) bool { return c.Name == name })
+}
+
+// IsBuiltInClass reports whether Wherry serves the Ingresses of a class also without an IngressClass. The name "" means no class.
+func IsBuiltInClass(name string) bool {
+	return slices.Contains([]string{"", Class, "nginx", "traefik"}, name)
 }
 
 func classOf(ing *networkingv1.Ingress) string {
