@@ -93,9 +93,12 @@ func (p provider) reconcile(ctx context.Context, s *store.Snapshot, key reconcil
 	var failed error
 	for _, use := range deviceclaims.OfPod(pod) {
 		name, err := p.provide(ctx, s, pod, use)
-		failed = errors.Join(failed, err)
 		if use.Claim == "" && name != "" {
 			created = append(created, corev1.PodResourceClaimStatus{Name: use.Name, ResourceClaimName: &name})
+		}
+		if err != nil { // the pod cannot start anyway, and may have thousands of claims
+			failed = err
+			break
 		}
 	}
 	if len(created) == 0 {

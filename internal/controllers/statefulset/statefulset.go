@@ -183,9 +183,9 @@ func (c *controller) do(ctx context.Context, s *sync, do actions) error {
 	return errors.Join(errs...)
 }
 
-// provide creates the missing claims of a pod.
+// provide creates the missing claims of a pod. It stops at the first refusal: the pod cannot start anyway, and hundreds of refusals
+// for each pod would occupy the worker.
 func (c *controller) provide(ctx context.Context, s *sync, p *corev1.Pod) error {
-	var errs []error
 	for i := range s.Object.Spec.VolumeClaimTemplates {
 		claim := newClaim(s.Object, &s.Object.Spec.VolumeClaimTemplates[i], p)
 		if _, exists := s.Snapshot.Get(api.Key{Resource: claims, Namespace: claim.Namespace, Name: claim.Name}); exists {
@@ -196,13 +196,13 @@ func (c *controller) provide(ctx context.Context, s *sync, p *corev1.Pod) error 
 		case err != nil:
 			c.events.Event(s.Object, corev1.EventTypeWarning, "FailedCreate",
 				fmt.Sprintf("create Claim %s for Pod %s in StatefulSet %s failed error: %v", claim.Name, p.Name, s.Object.Name, err))
-			errs = append(errs, fmt.Errorf("failed to create PVC %s: %w", claim.Name, err))
+			return fmt.Errorf("failed to create PVC %s: %w", claim.Name, err)
 		default:
 			c.events.Event(s.Object, corev1.EventTypeNormal, "SuccessfulCreate",
 				fmt.Sprintf("create Claim %s Pod %s in StatefulSet %s success", claim.Name, p.Name, s.Object.Name))
 		}
 	}
-	return errors.Join(errs...)
+	return nil
 }
 
 // correct writes a pod whose labels or volumes did not match its identity.
