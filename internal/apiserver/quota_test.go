@@ -525,3 +525,44 @@ func wantsForbidden(t *testing.T, err error, text string) {
 		t.Errorf("got %v, want Forbidden with %q", err, text)
 	}
 }
+
+// An object at the size limit gets its old managers back if the new managers do not fit.
+func TestRestoredManagersAreNotRefunded(t *testing.T) {
+	c := local(t)
+	c.must(c.create("resourcequotas", "demo", `{metadata: {name: q}, spec: {hard: {wherry.dev/object-memory: 1600Ki}}}`))
+	c.must(c.create("rolebindings.rbac.authorization.k8s.io", "demo", `{metadata: {name: e}, subjects: [{kind: User, name: jane}],
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "system:aggregate-to-edit"}}`))
+	entry := func(manager, key string) metav1.ManagedFieldsEntry {
+		return metav1.ManagedFieldsEntry{Manager: manager, Operation: "Apply", APIVersion: "v1", FieldsType: "FieldsV1",
+			FieldsV1: metav1.NewFieldsV1(`{"f:data":{"f:` + key + `":{}}}`)}
+	}
+	var many []metav1.ManagedFieldsEntry
+	for i := range 76 {
+		many = append(many, entry(fmt.Sprint("m", i), "a"))
+	}
+	put := func(size int, managers []metav1.ManagedFieldsEntry, dry bool) error {
+		m := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: "a", ManagedFields: managers}}
+		m.OwnerReferences = []metav1.OwnerReference{{APIVersion: "example.org/v1", Kind: "X", Name: strings.Repeat("x", size), UID: "u"}}
+		_, err := c.api.Update(t.Context(), jane, c.at("configmaps", "demo", "a", ""), m, api.WriteOptions{DryRun: dry})
+		return err
+	}
+	c.must(c.create("configmaps", "demo", `metadata: {name: a}`))
+	wants(t, put(1, many, false), nil, "")
+	size := 1 << 20
+	for step := 1 << 19; step > 8; step /= 2 {
+		if put(size+step, nil, true) == nil {
+			size += step
+		}
+	}
+	wants(t, put(size, nil, false), nil, "")
+	second := `{metadata: {name: b}, data: {a: ` + strings.Repeat("x", 700<<10) + `}}`
+	if _, err := c.create("configmaps", "demo", second); err == nil {
+		t.Fatal("the quota has room from the start")
+	}
+	for range 100 {
+		_ = put(size, []metav1.ManagedFieldsEntry{entry("m", strings.Repeat("k", 5200))}, false) // a refusal is as good
+	}
+	if _, err := c.create("configmaps", "demo", second); err == nil {
+		t.Errorf("a quota of 1600 KiB admits objects of %d and 700 KiB", size>>10)
+	}
+}

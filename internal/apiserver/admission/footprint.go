@@ -26,11 +26,20 @@ func excessMemory(obj api.Object) int64 {
 		return 0
 	}
 	bytes := footprint(reflect.ValueOf(obj)) - len(obj.GetResourceVersion()) // only stored objects have a version
-	if revision, ok := obj.(*appsv1.ControllerRevision); ok {                // its readers decode the template too
+	// After admission, the server may put back managers whose encoding is shorter. That must never raise the usage.
+	bytes += encodedSize(obj.GetManagedFields()) - footprint(reflect.ValueOf(obj.GetManagedFields()))
+	if revision, ok := obj.(*appsv1.ControllerRevision); ok { // its readers decode the template too
 		template, _ := rollback.RevisionTemplate(revision) // an unreadable template takes no memory
 		bytes += footprint(reflect.ValueOf(template))
 	}
 	return int64(max(bytes-freeMemory, 0))
+}
+
+func encodedSize(managers []metav1.ManagedFieldsEntry) (bytes int) {
+	for _, entry := range managers {
+		bytes += entry.Size()
+	}
+	return bytes
 }
 
 // Estimates for Go's maps and interfaces.

@@ -234,15 +234,35 @@ func recount(r *Request, q *corev1.ResourceQuota) ([]store.Change, error) {
 		q.Status.Hard = q.Spec.Hard.DeepCopy()
 	}
 	q.Status.Used = usedOf(q, total)
-	change := store.Change{Op: store.Put, If: store.Cond{Absent: true}, Key: usageKey(q),
-		Record: store.NewCounters(usageKey(q), string(q.UID), total)}
-	if usage, ok := r.Snapshot.Get(change.Key); ok {
-		if used, err := store.Counters(usage); err == nil && usage.UID == string(q.UID) && maps.Equal(used, total) {
-			return nil, nil
-		}
-		change.If = store.Cond{Revision: usage.Revision}
+	return setCounters(r.Snapshot, q, total), nil
+}
+
+// setCounters returns the changes that give a quota the counters total, which were counted in s. The quota must be written in the same
+// command, so that no correction is applied twice.
+func setCounters(s *store.Snapshot, q *corev1.ResourceQuota, total map[string]int64) []store.Change {
+	key := usageKey(q)
+	put := store.Change{Op: store.Put, If: store.Cond{Absent: true}, Key: key, Record: store.NewCounters(key, string(q.UID), total)}
+	usage, ok := s.Get(key)
+	if !ok {
+		return []store.Change{put}
 	}
-	return []store.Change{change}, nil
+	used, err := store.Counters(usage)
+	hasSameNames := maps.EqualFunc(used, total, func(int64, int64) bool { return true })
+	if err != nil || usage.UID != string(q.UID) || !hasSameNames {
+		put.If = store.Cond{Revision: usage.Revision}
+		return []store.Change{put}
+	}
+	// Add the differences, because a compare-and-set would never win against a tenant who keeps writing.
+	var corrections []store.Amount
+	for _, name := range slices.Sorted(maps.Keys(total)) {
+		if total[name] != used[name] {
+			corrections = append(corrections, store.Amount{Counter: name, Add: total[name] - used[name], Max: math.MaxInt64})
+		}
+	}
+	if len(corrections) == 0 {
+		return nil
+	}
+	return []store.Change{{Op: store.Add, Key: key, If: store.Cond{UID: usage.UID}, Add: corrections}}
 }
 
 // counted reports whether the status of a quota contains the usage of each limited resource.
