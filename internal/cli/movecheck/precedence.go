@@ -43,8 +43,10 @@ func (s *survey) coveredHost(r, other *route) string {
 	if len(other.hosts) == 0 {
 		return ""
 	}
-	// A router without a host has a short rule, and so a low priority unless it is given one.
-	if len(r.hosts) == 0 && s.explicitPriority(r) < other.priorityOf("/") {
+	// By default, a wildcard has a longer rule than a host, and so a higher priority. A router without a host has a shorter rule.
+	explicit := s.explicitPriority(r)
+	winsByDefault := explicit == 0 && len(r.hosts) > 0
+	if !winsByDefault && explicit < other.priorityOf("/") {
 		return ""
 	}
 	for _, host := range other.hosts {

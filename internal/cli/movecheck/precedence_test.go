@@ -21,6 +21,7 @@ func TestPrioritiesOfTraefik(t *testing.T) {
 	expectFindings(t, []findingCase{
 		{"protected wildcard", wildcard("traefik"), Open, "default/admin (*.test): would not get the requests for a.test"},
 		{"the host has its own rule", wildcard("traefik") + ingress("own", "traefik", "/admin/", withLogin), Open, ""},
+		{"a wildcard of last resort", strings.Replace(wildcard("traefik"), withLogin, priority("1")+withLogin, 1), Open, ""},
 		{"nginx prefers the host too", wildcard("nginx"), Open, ""},
 		{"no host", hostless(""), Open, ""},
 		{"no host, and a priority", hostless(priority("1000")), Open, "default/metrics: would not get the requests for a.test"},
