@@ -121,6 +121,43 @@ func TestBusyWorkerKeepsNoEndedPodRunning(t *testing.T) {
 	}
 }
 
+func TestOrphanDoesNotWaitForASlot(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+		for range cap(b.node.Slots.node) {
+			release, err := b.node.Slots.acquire(b.ctx, p.Namespace)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer release()
+		}
+		w := b.run(p)
+		time.Sleep(5 * time.Second)
+		w.Want(nil)
+		select {
+		case <-w.Freed():
+		case <-time.After(time.Second):
+			t.Error("the orphan keeps its volumes while it waits for a slot")
+		}
+	})
+}
+
+func TestOrphansOfANamespaceAreLimited(t *testing.T) {
+	var orphans orphanMounts
+	var freed chan struct{}
+	for range maxOrphans {
+		freed = make(chan struct{})
+		orphans.add(freed, podMounts{namespace: "eve", count: 1})
+	}
+	if orphans.check("eve") == nil || orphans.check("shop") != nil {
+		t.Errorf("eve gets %v and shop %v, want only eve to wait", orphans.check("eve"), orphans.check("shop"))
+	}
+	close(freed)
+	if err := orphans.check("eve"); err != nil {
+		t.Errorf("after an orphan has been removed: %v", err)
+	}
+}
+
 // The fake creates each subPath anew, as a real volume does for a subPathExpr that changes with every restart.
 func TestDirectoriesForSubPathsAreLimited(t *testing.T) {
 	inBubble(t, func(b *bed) {

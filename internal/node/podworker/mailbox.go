@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"context"
 	"sync"
 	"time"
 
@@ -18,6 +19,8 @@ type mailbox struct {
 
 	mu     sync.Mutex
 	unread changes
+	// interrupt ends the worker's present wait, or is nil.
+	interrupt context.CancelFunc
 }
 
 // changes is what a worker has been told and has not handled yet.
@@ -45,9 +48,31 @@ func (m *mailbox) post(change func(*changes)) {
 	change(&m.unread)
 	m.mu.Unlock()
 	m.posted.Send()
-	if m.hasUnreadEnd() {
-		m.ending.Send()
+	m.announceEnd()
+}
+
+// announceEnd makes a busy worker notice an unread end of its pod.
+func (m *mailbox) announceEnd() {
+	if !m.hasUnreadEnd() {
+		return
 	}
+	m.ending.Send()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.interrupt != nil {
+		m.interrupt()
+	}
+}
+
+// untilEnd returns a context that is canceled when the pod is evicted or deleted from the API. Only the worker's goroutine may call
+// untilEnd, for one wait at a time.
+func (m *mailbox) untilEnd(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	m.mu.Lock()
+	m.interrupt = cancel
+	m.mu.Unlock()
+	m.announceEnd()
+	return ctx, cancel
 }
 
 // hasUnreadEnd reports whether the worker has yet to learn that its pod was evicted, or deleted from the API.

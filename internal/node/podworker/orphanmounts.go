@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"sync"
@@ -9,6 +10,9 @@ import (
 // maxOrphanMounts is the number of mounts of a namespace's orphans at which its new pods wait. An orphan is a pod that is gone from the
 // API, and so counts against no quota. A tenant can delete pods by force faster than the node removes their mounts.
 const maxOrphanMounts = 4 * maxNodeMounts
+
+// maxOrphans is the number of a namespace's orphans at which its new pods wait. Their volumes may be in memory.
+const maxOrphans = 16
 
 // podMounts is the result of countMounts for a pod.
 type podMounts struct {
@@ -19,7 +23,7 @@ type podMounts struct {
 // orphanMounts has the mounts of the node's orphans. Its zero value is ready, and it is safe for concurrent use.
 type orphanMounts struct {
 	mu sync.Mutex
-	// pods has the mounts by the channel that is closed when the pod has been removed.
+	// pods has the mounts by the channel that is closed when the pod's volumes have been removed.
 	pods map[<-chan struct{}]podMounts
 }
 
@@ -39,14 +43,19 @@ func (o *orphanMounts) check(namespace string) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.pruneLocked()
+	pods := 0
 	count := 0
 	for _, m := range o.pods {
 		if m.namespace == namespace {
+			pods++
 			count += m.count
 		}
 	}
 	if count >= maxOrphanMounts {
 		return fmt.Errorf("waiting until the node has removed %d mounts of the namespace's deleted pods", count)
+	}
+	if pods >= maxOrphans {
+		return errors.New("waiting until the node has removed the volumes of the namespace's deleted pods")
 	}
 	return nil
 }

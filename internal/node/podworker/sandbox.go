@@ -26,7 +26,7 @@ import (
 type podSandbox struct {
 	runtime       runtime.Runtime
 	network       Network
-	slots         *Slots
+	slots         podSlots
 	cluster       Cluster
 	nodeAddresses []netip.Addr
 	ranges        *ranges

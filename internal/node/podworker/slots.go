@@ -68,3 +68,16 @@ func (s *Slots) acquire(ctx context.Context, namespace string) (release func(), 
 	s.addUsers(namespace, -1)
 	return nil, fmt.Errorf("wait for other pods' starts: %w", ctx.Err())
 }
+
+// podSlots are the Slots as one worker uses them.
+type podSlots struct {
+	shared *Slots
+	mail   *mailbox
+}
+
+// acquire gives up when the pod ends. An orphan would otherwise keep its volumes while it waits, and no quota counts their memory.
+func (s podSlots) acquire(ctx context.Context, namespace string) (release func(), err error) {
+	ctx, cancel := s.mail.untilEnd(ctx)
+	defer cancel()
+	return s.shared.acquire(ctx, namespace)
+}

@@ -25,7 +25,7 @@ const startTimeout = 2 * time.Minute
 type starter struct {
 	runtime  runtime.Runtime
 	images   Images
-	slots    *Slots
+	slots    podSlots
 	files    podFiles
 	volumes  *podVolumes
 	configs  configBuilder

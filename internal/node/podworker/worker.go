@@ -139,10 +139,11 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		volumes:       w.volumes,
 		devices:       w.devices,
 	}
+	slots := podSlots{shared: n.Slots, mail: w.mail}
 	w.sandbox = podSandbox{
 		runtime:          n.Runtime,
 		network:          n.Network,
-		slots:            n.Slots,
+		slots:            slots,
 		cluster:          n.Cluster,
 		nodeAddresses:    n.Addresses,
 		ranges:           &n.ranges,
@@ -176,7 +177,7 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 	w.starter = &starter{
 		runtime:  n.Runtime,
 		images:   n.Images,
-		slots:    n.Slots,
+		slots:    slots,
 		files:    w.files,
 		volumes:  w.volumes,
 		configs:  configs,
@@ -221,7 +222,7 @@ type Pending struct{ Reason, Message string }
 // WantPending is like Want for a pod whose resize has to wait. The pod must have its former resources.
 func (w *Worker) WantPending(pod *corev1.Pod, why Pending) {
 	if pod == nil {
-		w.orphans.add(w.Done(), w.mounts)
+		w.orphans.add(w.Freed(), w.mounts)
 	}
 	w.mail.post(func(c *changes) { c.desired = &desired{pod: pod, pending: why} })
 }
