@@ -50,11 +50,11 @@ type policyCheck struct {
 	obstacles answers[podPort, obstacle]
 	ports     answers[*corev1.Pod, podspec.NamedPorts]
 	sizes     answers[*networkingv1.NetworkPolicy, int]
-	source    string         // the namespace of the current route
-	work      map[string]int // by source, the bytes of the policies that were applied
+	target    string         // the namespace of the current Service
+	work      map[string]int // by target, the bytes of the policies that were applied
 }
 
-// maxPolicyWork ends the check for the routes of one namespace, since all namespaces wait for one search.
+// maxPolicyWork ends the check for the Services of one namespace, since all namespaces wait for one search.
 const maxPolicyWork = 64 << 20
 
 // checkPolicies reports the Ingresses and routes whose backend or authentication server a NetworkPolicy closes to ingressd.
@@ -66,7 +66,7 @@ func checkPolicies(s *search, connections []ingresses.Connection) {
 		if unrestricted || s.find(sourceKey(to.For), aspectNetwork) != nil {
 			continue
 		}
-		c.source = sourceKey(to.For).Namespace
+		c.target = to.Service.Namespace
 		if o := c.obstacleTo(to); o.policy != nil {
 			f := s.add(blockedByPolicy(s, to, o))
 			if !f.Quiet { // a new route must not hide the outage of an older route
@@ -79,7 +79,11 @@ func checkPolicies(s *search, connections []ingresses.Connection) {
 func blockedByPolicy(s *search, to ingresses.Connection, o obstacle) *Finding {
 	key := sourceKey(to.For)
 	policy := keyOf(view.Policies, o.policy.Namespace, o.policy.Name)
-	isNew := func(obj api.Object) bool { return obj != nil && s.recent(lastChange(obj), moment) }
+	isNew := func(obj api.Object) bool {
+		// Another namespace could keep changing its policy or its Service, and so keep this finding quiet.
+		mayCount := obj != nil && (obj.GetNamespace() == key.Namespace || obj.GetNamespace() == routing.Namespace)
+		return mayCount && s.recent(lastChange(obj), moment)
+	}
 	f := &Finding{
 		Key:      key,
 		Aspect:   aspectNetwork,
@@ -136,7 +140,7 @@ func (c *policyCheck) podsWith(namespace string, set labels.Set) []*corev1.Pod {
 func (c *policyCheck) obstacleTo(to ingresses.Connection) obstacle {
 	for _, pod := range c.podsWith(to.Service.Namespace, to.Service.Spec.Selector) {
 		for _, port := range tcpNumbers(c.namedPortsOf(pod), to.Port) {
-			if c.work[c.source] > maxPolicyWork {
+			if c.work[c.target] > maxPolicyWork {
 				return obstacle{}
 			}
 			if o := c.obstacles.get(podPort{pod, port}, func() obstacle { return c.obstacleAt(pod, port) }); o.policy != nil {
@@ -161,7 +165,7 @@ func (c *policyCheck) obstacleAt(pod *corev1.Pod, port int32) obstacle {
 // checkEnd applies the policies of one end of a flow.
 func (c *policyCheck) checkEnd(f flow, end *corev1.Pod, direction networkingv1.PolicyType) (first obstacle) {
 	for _, p := range c.policiesIn(end.Namespace) {
-		c.work[c.source] += c.sizes.get(p, p.Spec.Size)
+		c.work[c.target] += c.sizes.get(p, p.Spec.Size)
 		if !slices.Contains(p.Spec.PolicyTypes, direction) || !labelselector.Matches(&p.Spec.PodSelector, end.Labels) {
 			continue
 		}

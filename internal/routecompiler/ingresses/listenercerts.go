@@ -54,8 +54,14 @@ func (s *certificateSet) manage(spec *gateways.Listener, l *listener, name strin
 	if !s.lacksCertificate(l, name) || !s.issuable(name) {
 		return
 	}
-	granted := func(r *routing.Route) bool { return s.owners.grant(name, r.Source.Namespace, spec) >= mayCertify }
-	if i := slices.IndexFunc(out.Routes, granted); i >= 0 {
+	firstWith := func(right hostRight) int {
+		return slices.IndexFunc(out.Routes, func(r *routing.Route) bool { return s.owners.grant(name, r.Source.Namespace, spec) >= right })
+	}
+	i := firstWith(mayResolve) // the source gets the certificate's problems, which a guest could silence
+	if i < 0 {
+		i = firstWith(mayCertify)
+	}
+	if i >= 0 {
 		out.Managed = name
 		out.CertificateSource = out.Routes[i].Source
 	}
