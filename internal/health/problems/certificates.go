@@ -115,11 +115,7 @@ func hostCertificates(s *search, config routing.Config) []hostCertificate {
 		list = append(list, c)
 	}
 	for key, host := range config.Hosts {
-		name, onListener := routing.HostOf(key)
-		if onListener {
-			add(name, host.CertificateSource, "", host.Managed)
-			continue
-		}
+		name, _ := routing.HostOf(key)
 		for _, source := range oneRoutePerNamespace(host) {
 			add(name, source, host.KeyPair, host.Managed)
 		}

@@ -40,6 +40,7 @@ var operatorKinds = sync.OnceValue(func() *api.Kinds {
 		operatorKind("snapshot.storage.k8s.io", "VolumeSnapshotContent", "volumesnapshotcontents"),
 		operatorKind("gateway.networking.k8s.io", "Gateway", "gateways"),
 		operatorKind("example.com", "Database", "databases"),
+		operatorKind("gateway.networking.k8s.io", "HTTPRoute", "httproutes"),
 		operatorKind("example.com", "Stack", "stacks"),
 		operatorKind("example.com", "Tenant", "tenants"),
 	))

@@ -3,6 +3,7 @@ package problems
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"sigs.k8s.io/yaml"
 )
@@ -50,5 +51,38 @@ service: {spec: {ports: [{port: 80, targetPort: http, protocol: TCP}]}}
 				t.Errorf("got the problems %q, want the remedy %q", got, c.remedy)
 			}
 		})
+	}
+}
+
+// eve runs the authentication server of shop's Ingress, and closes it by a policy that she rewrites every ten seconds.
+func TestRenewedPolicySilencesNoProblemOfOthers(t *testing.T) {
+	const cluster = `
+		home: {kind: Namespace, metadata: {name: wherry-ingress}}, eve: {kind: Namespace, metadata: {name: eve}},
+		proxy: {kind: Pod, metadata: {name: proxy, namespace: wherry-ingress, labels: {app.kubernetes.io/name: ingressd}},
+			spec: {nodeName: n1}, status: {phase: Running, podIP: 10.244.0.9, conditions: [{type: Ready, status: "True"}]}},
+		ingress: {metadata: {annotations: {nginx.ingress.kubernetes.io/auth-url: "http://auth.eve.svc.cluster.local/"}}},
+		auth: {kind: Service, metadata: {name: auth, namespace: eve, annotations: {wherry.dev/share-auth-with: shop}},
+			spec: {clusterIP: 10.96.0.7, selector: {app: auth}, ports: [{port: 80, protocol: TCP}]}},
+		authSlice: {kind: EndpointSlice, metadata: {name: auth, namespace: eve, labels: {kubernetes.io/service-name: auth}},
+			addressType: IPv4, ports: [{name: "", port: 80, protocol: TCP}], endpoints: [{addresses: [10.244.0.7]}]},
+		authPod: {kind: Pod, metadata: {name: auth, namespace: eve, labels: {app: auth}},
+			spec: {nodeName: n1}, status: {phase: Running, podIP: 10.244.0.7, conditions: [{type: Ready, status: "True"}]}}`
+	for _, renewed := range []bool{false, true} {
+		var r *Report
+		for i := range 31 {
+			now := noon.Add(time.Duration(i) * patience)
+			written := noon
+			if renewed {
+				written = now.Add(-10 * time.Second)
+			}
+			snap, observed := brokenCluster(t, patchOf(`{`+cluster+`, closed: {kind: NetworkPolicy, spec: {policyTypes: [Ingress]},
+				metadata: {name: p, namespace: eve,
+					managedFields: [{manager: m, operation: Update, time: "`+written.Format(time.RFC3339)+`"}]}}}`))
+			observed.Previous = r
+			r = Find(snap, observed, now)
+		}
+		if loud(r, "shop") == "" {
+			t.Errorf("renewed=%v: shop's Ingress has been blocked for an hour, and there is no problem", renewed)
+		}
 	}
 }
