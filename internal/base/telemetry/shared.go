@@ -15,7 +15,9 @@ import (
 const (
 	// renderEvery is the minimum time between the starts of two renderings.
 	renderEvery = time.Second
-	// sendTimeout is Prometheus' default timeout for a scrape. It limits the renderings that slow clients can keep in memory.
+	// renderRate is in compressed bytes a second. Within sendTimeout, slow clients can therefore pin only about 20 MiB of renderings.
+	renderRate = 2 << 20
+	// sendTimeout is Prometheus' default timeout for a scrape.
 	sendTimeout = 10 * time.Second
 )
 
@@ -54,7 +56,7 @@ func (s *sharedScrapes) await(r *http.Request) (*rendering, bool) {
 		return s.latest, true
 	}
 	select {
-	case <-time.After(time.Until(s.latest.began.Add(renderEvery))):
+	case <-time.After(time.Until(s.latest.next())):
 	case <-r.Context().Done():
 		return nil, false
 	}
@@ -69,6 +71,11 @@ type rendering struct {
 	header http.Header
 	status int
 	body   bytes.Buffer
+}
+
+// next returns when the next rendering may begin.
+func (r *rendering) next() time.Time {
+	return r.began.Add(max(renderEvery, time.Duration(r.body.Len())*time.Second/renderRate))
 }
 
 // Header implements http.ResponseWriter.

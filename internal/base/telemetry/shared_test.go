@@ -2,6 +2,8 @@ package telemetry_test
 
 import (
 	"compress/gzip"
+	"crypto/rand"
+	"encoding/base64"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -54,6 +56,24 @@ func TestStalledScrapesBlockNoOther(t *testing.T) {
 		h.ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
 		if want := "\nrenderings 3\n"; w.Code != http.StatusOK || !strings.Contains(w.Body.String(), want) {
 			t.Errorf("after one scrape and 100 stalled scrapes: got %d %q, want 200 with %q", w.Code, w.Body, want)
+		}
+	})
+}
+
+// Each stalled client keeps its rendering in memory for ten seconds.
+func TestLargeRenderingsAreRare(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		noise := make([]byte, 5<<20)
+		rand.Read(noise)
+		r := prometheus.NewRegistry()
+		telemetry.Gauge("large", "text", "").Read(r, func(emit telemetry.Emit) { emit(1, base64.StdEncoding.EncodeToString(noise)) })
+		h := telemetry.PublicHandler(r)
+		began := time.Now()
+		for range 2 {
+			h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", "/metrics", nil))
+		}
+		if took := time.Since(began); took < 2500*time.Millisecond {
+			t.Errorf("two renderings of 5 MiB were %v apart, want 2.5 s", took)
 		}
 	})
 }

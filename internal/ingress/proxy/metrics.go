@@ -25,6 +25,9 @@ const maxVariants = 64
 // one route can have tens of thousands.
 const maxSeries = 2048
 
+// maxPathLabel is the length in bytes to which the label path is cut. Routes that differ only beyond it share their series.
+const maxPathLabel = 128
+
 // routeMetrics is part of the table, and so ends with its route.
 type routeMetrics struct {
 	labels routeLabels

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"strings"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -39,6 +40,15 @@ func TestFormerBackendsHaveNoMetrics(t *testing.T) {
 	}
 	if want := (map[string]uint64{"retained": 2, "added": 1, "": 1}); !maps.Equal(got, want) {
 		t.Errorf("the streams by backend are %v, want %v", got, want)
+	}
+}
+
+func TestLongPathsShareAShortLabel(t *testing.T) {
+	prefix := "/" + strings.Repeat("x", maxPathLabel-1)
+	h := &routing.Host{Routes: []*routing.Route{{Path: prefix + "a"}, {Path: prefix + "b"}}}
+	current := newTable(routing.Config{Hosts: map[string]*routing.Host{"a.test": h}}, &table{})
+	if len(current.metrics) != 1 || current.metrics[routeLabels{host: "a.test", path: prefix}] == nil {
+		t.Errorf("got the series %v, want one with a path of %d bytes", current.metrics, maxPathLabel)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"unicode/utf8"
 
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
 	"github.com/wherry-project/wherry/internal/routing"
 )
@@ -152,7 +153,8 @@ func (t *table) newHost(name, gateway string, spec *routing.Host, old *table, pr
 	}
 	prepare := func(spec *routing.Route) *route {
 		r := newRoute(name, spec, &expressions)
-		labels := routeLabels{host: name, path: spec.Path, namespace: spec.Source.Namespace, name: spec.Source.Name, gateway: gateway}
+		path := messages.ShortenBytes(spec.Path, maxPathLabel)
+		labels := routeLabels{host: name, path: path, namespace: spec.Source.Namespace, name: spec.Source.Name, gateway: gateway}
 		if gateway != "" {
 			labels.kind = spec.Source.Kind
 		}
