@@ -1,6 +1,7 @@
 package local
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -240,4 +241,10 @@ func TestWorthlessTrashBlocksNoClone(t *testing.T) {
 	if !b.d.Space.obtainRoom() || len(b.removed) != 1 {
 		t.Errorf("removed %q, want room from one volume", b.removed)
 	}
+}
+
+func TestWorthlessTrashBlocksNoDrill(t *testing.T) {
+	b, _ := protectingBed(t)
+	b.fillWithScratch()
+	b.no(b.d.Mounter.Scratch(t.Context(), 20*mib, func(context.Context, *Tree) error { return nil }))
 }

@@ -19,13 +19,19 @@ func (s *Space) HasRoom() bool {
 }
 
 // obtainRoom is HasRoom, but purges worthless trash if that makes room.
-func (s *Space) obtainRoom() bool {
-	if s.HasRoom() {
-		return true
+func (s *Space) obtainRoom() bool { return s.obtain(1) == nil }
+
+// obtain returns ErrNoRoom unless volumes could take a number of bytes. It purges worthless trash if that is enough.
+func (s *Space) obtain(bytes int64) error {
+	if free, err := s.unused(); err != nil || free >= bytes {
+		return err
 	}
 	defer s.lock()()
-	spare, err := s.makeSpareLocked(0, 1)
-	return err == nil && spare > 0
+	spare, err := s.makeSpareLocked(0, bytes)
+	if err == nil && spare < bytes {
+		return ErrNoRoom
+	}
+	return err
 }
 
 // WhileRoom calls work with a context that ends with the cause ErrNoRoom before the node is under disk pressure.

@@ -158,8 +158,8 @@ func populate(ctx context.Context, image *os.File, write func(*Tree) error) erro
 // Scratch calls write with an empty volume that vanishes afterwards. It takes at most half of the space that volumes could
 // still take, and gives the space back as soon as others need it.
 func (m *Mounter) Scratch(ctx context.Context, size int64, write func(context.Context, *Tree) error) error {
-	if free, err := m.space.unused(); err != nil || free < 2*round(size) {
-		return cmp.Or(err, ErrNoRoom)
+	if err := m.space.obtain(2 * round(size)); err != nil {
+		return err
 	}
 	image, err := m.files.sparseFile(round(size))
 	if err != nil {
