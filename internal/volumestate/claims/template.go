@@ -190,6 +190,10 @@ func Chosen(v *corev1.PersistentVolume) bool {
 	return slices.Contains([]TransferKind{Import, Restore, Revert, Undelete}, t.Kind) && t.State != Failed
 }
 
-// Admitted reports whether an administrator has brought data into a volume, by its last transfer. A revert does not count, because
-// an editor can cause one with an update that fails.
-func Admitted(v *corev1.PersistentVolume) bool { return Chosen(v) && TransferOf(v).Kind != Revert }
+// Admitted reports whether an administrator has brought data into a volume, by its last transfer. A revert counts only as a part of a
+// restore, because an editor can cause one with an update that fails.
+func Admitted(v *corev1.PersistentVolume) bool {
+	t := TransferOf(v)
+	isAutomatic := t.Kind == Revert && t.PartOf == ""
+	return Chosen(v) && !isAutomatic
+}
