@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -96,12 +97,20 @@ func (v Volumes) ListCopies(_ *internalv1.ListCopiesRequest, stream internalv1.N
 	if err != nil {
 		return err
 	}
-	for _, report := range append(list, v.formerDirectories()...) {
+	for _, report := range append(withinShares(list, describeCopy), v.formerDirectories()...) {
 		if err := stream.Send(volumedata.CopyProto(report)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func describeCopy(r points.Report) listEntry {
+	return listEntry{
+		namespace: claims.StampedNamespace(r.Stamp),
+		bytes:     proto.Size(volumedata.CopyProto(r)),
+		isTrash:   r.Form == points.Trash,
+	}
 }
 
 // WriteVolume implements internalv1.NodeServer.
@@ -142,8 +151,8 @@ func (v Volumes) ListDeletedVolumes(_ *internalv1.ListDeletedVolumesRequest, str
 		return err
 	}
 	dropExcessTemplates(list.Items)
-	for i := range list.Items {
-		volume, err := api.ToAny(&list.Items[i])
+	for _, deleted := range withinShares(list.Items, describeDeleted) {
+		volume, err := api.ToAny(&deleted)
 		if err != nil {
 			return err
 		}
@@ -152,6 +161,18 @@ func (v Volumes) ListDeletedVolumes(_ *internalv1.ListDeletedVolumesRequest, str
 		}
 	}
 	return nil
+}
+
+func describeDeleted(v corev1.PersistentVolume) listEntry {
+	return listEntry{namespace: namespaceOf(&v), bytes: v.Size(), isTrash: v.DeletionTimestamp != nil}
+}
+
+// namespaceOf returns the namespace of a volume's claim, or "".
+func namespaceOf(v *corev1.PersistentVolume) string {
+	if v.Spec.ClaimRef == nil {
+		return ""
+	}
+	return v.Spec.ClaimRef.Namespace
 }
 
 // templatesPerNamespace is the bytes that the templates of a namespace's claims may take in the list of deleted volumes. The
@@ -163,10 +184,7 @@ const templatesPerNamespace = 4 << 20
 func dropExcessTemplates(deleted []corev1.PersistentVolume) {
 	sizes := map[string]int{}
 	for _, v := range slices.Backward(deleted) {
-		namespace := ""
-		if v.Spec.ClaimRef != nil {
-			namespace = v.Spec.ClaimRef.Namespace
-		}
+		namespace := namespaceOf(&v)
 		sizes[namespace] += len(v.Annotations[claims.TemplateAnnotation])
 		if sizes[namespace] > templatesPerNamespace {
 			delete(v.Annotations, claims.TemplateAnnotation)

@@ -33,6 +33,7 @@ type disk struct {
 	mu      sync.Mutex
 	data    []byte
 	deleted []corev1.PersistentVolume
+	copies  []points.Report
 	// written receives the result of each write that has begun.
 	written chan error
 }
@@ -82,7 +83,7 @@ func (d *disk) DiscardVolume(_ context.Context, v *corev1.PersistentVolume) erro
 	return apierr.Conflict("persistentvolumes", v.Name, errors.New("pod p uses it"))
 }
 
-func (d *disk) Copies() ([]points.Report, error) { return nil, nil }
+func (d *disk) Copies() ([]points.Report, error) { return d.copies, nil }
 
 func (d *disk) DeletedVolumes() (*corev1.PersistentVolumeList, error) {
 	return &corev1.PersistentVolumeList{Items: d.deleted}, nil

@@ -90,6 +90,16 @@ func VerifyStamp(key []byte, signed string) (Stamp, bool) {
 	return s, true
 }
 
+// StampedNamespace returns the namespace that a stamp names, or "". It does not verify the stamp, for which a node has no key.
+func StampedNamespace(signed string) string {
+	_, text, _ := strings.Cut(signed, " ")
+	var s Stamp
+	if json.Unmarshal([]byte(text), &s) != nil {
+		return ""
+	}
+	return s.Namespace
+}
+
 // StampOf is VerifyStamp for the stamp of a volume.
 func StampOf(key []byte, v *corev1.PersistentVolume) (Stamp, bool) {
 	return VerifyStamp(key, v.Annotations[StampAnnotation])
