@@ -112,3 +112,28 @@ func TestFilterServerIsNoAuthentication(t *testing.T) {
 		{"a name in the query", ingress("a", "nginx", "/", nginx+"auth-url: 'http://sso.auth/?rd=crowdsec'"), Public, ""},
 	})
 }
+
+func TestConditionsOfIstioAndCilium(t *testing.T) {
+	istioRoute := func(rule string) string {
+		return manifest("networking.istio.io/v1/VirtualService", "a",
+			"hosts: [a.test], http: [{"+rule+"}, {route: [{destination: {host: app}}]}]")
+	}
+	outside := func(networks string) string { return "{from: [{source: {notRemoteIpBlocks: [" + networks + "]}}]}" }
+	cilium := func(toPorts string) string {
+		return nginxWith("", "") + manifest("cilium.io/v2/CiliumNetworkPolicy", "p",
+			"endpointSelector: {}, ingress: [{fromCIDR: [10.1.0.0/16]}, {fromEntities: [world], toPorts: [{"+toPorts+"}]}]") +
+			manifest("networking.k8s.io/v1/NetworkPolicy", "p", "podSelector: {matchLabels: {app: other}}")
+	}
+	expectFindings(t, []findingCase{
+		{"a closed path", istioRoute("match: [{uri: {prefix: /admin}}], directResponse: {status: 403}"), Open, "a restriction"},
+		{"a secret header", istioRoute("match: [{headers: {key: {exact: a}}}]"), Open, "a restriction"},
+		{"a start page", istioRoute("match: [{uri: {exact: /}}], redirect: {uri: /home}"), Open, ""},
+		{"two lists that must both hold", annotate(istio("action: DENY, rules: ["+outside("10.1.0.0/16, 10.2.0.0/16")+", "+
+			outside("10.1.0.0/16")+"]"), "APP", nginx+"allowlist-source-range: '10.1.0.0/16,10.2.0.0/16'"), Open, "range: 10.1.0.0/16"},
+		{"a list with a condition", annotate(istio("rules: [{from: [{source: {ipBlocks: [10.1.0.0/16]}}], when: [{key: k}]}]"),
+			"APP", withList), Open, "a restriction"},
+		{"the world gets one path", cilium("ports: [{port: '443'}], rules: {http: [{path: /hook}]}"),
+			Open, "allowlist-source-range: 10.1.0.0/16"},
+		{"the world gets the port", cilium("ports: [{port: '443'}]"), Open, ""},
+	})
+}

@@ -128,7 +128,11 @@ func (a *admission) addPluginPolicy(p *object, pod labels.Set) {
 		}
 		for _, rule := range at(spec, "ingress") {
 			onlyPorts := has(rule, "toPorts") && !mentions(encode(rule), `"from`)
-			everybody := onlyPorts || includesOutside(rule)
+			onlySomeRequests := has(rule, "toPorts.rules.*", "toPorts.serverNames")
+			everybody := (onlyPorts || includesOutside(rule)) && !onlySomeRequests
+			if onlySomeRequests && len(networks(rule)) > 0 {
+				a.denials = append(a.denials, guard{kind: unknown, source: p.String()})
+			}
 			a.admit(everybody, networks(rule), texts(rule, "toPorts.ports.port"))
 		}
 		if includesOutside(at(spec, "ingressDeny")) {

@@ -1,6 +1,7 @@
 package movecheck
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/base/lazyregexp"
@@ -49,4 +50,12 @@ func deadEndGuards(r *route) []guard {
 		}
 	}
 	return nil
+}
+
+// mayRefuse reports whether a rule of a VirtualService may keep some requests from the application.
+func mayRefuse(rule any) bool {
+	isBelowRoot := func(path string) bool { return path != "/" }
+	redirectsAPath := has(rule, "redirect") && slices.ContainsFunc(texts(rule, "match.uri.*"), isBelowRoot)
+	return redirectsAPath || has(rule, "directResponse", "fault.abort", "delegate", "match.headers", "match.withoutHeaders",
+		"match.queryParams", "match.method", "match.gateways", "match.port", "match.sourceLabels", "match.sourceNamespace")
 }

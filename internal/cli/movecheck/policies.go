@@ -173,30 +173,61 @@ func asksMoreThanAddress(rule any) bool {
 func istioGuards(o *object, r *route) []guard {
 	source := o.String()
 	rules := slices.DeleteFunc(at(o.spec(), "rules"), func(rule any) bool { return !istioRuleApplies(rule, r) })
-	listed := texts(rules, "from.source.ipBlocks", "from.source.remoteIpBlocks")
-	excepted := texts(rules, "from.source.notIpBlocks", "from.source.notRemoteIpBlocks")
 	switch action := cmp.Or(text(o.spec(), "action"), "ALLOW"); {
-	case action == "ALLOW" && slices.ContainsFunc(rules, isUnconditional):
-		return nil
 	case action == "ALLOW":
+		return istioAllowGuards(source, rules)
 	case action == "AUDIT", len(rules) == 0:
 		return nil
 	case action == "CUSTOM":
 		return []guard{{kind: login, source: source}}
-	default:
-		listed, excepted = excepted, listed
 	}
-	list := slices.Concat(listGuards(allowList, source, listed...), listGuards(denyList, source, excepted...))
-	if mentions(encode(rules), "requestprincipals request.auth") {
+	var list []guard
+	for _, rule := range rules { // each refuses on its own
+		list = append(list, istioDenyGuards(source, rule)...)
+	}
+	return list
+}
+
+func istioAllowGuards(source string, rules []any) []guard {
+	if slices.ContainsFunc(rules, isUnconditional) {
+		return nil
+	}
+	list := slices.Concat(listGuards(allowList, source, texts(rules, "from.source.ipBlocks", "from.source.remoteIpBlocks")...),
+		listGuards(denyList, source, texts(rules, "from.source.notIpBlocks", "from.source.notRemoteIpBlocks")...))
+	if namesPrincipals(rules) {
 		list = append(list, guard{kind: login, source: source})
 	}
-	// Each rule of a DENY refuses on its own, so a list in one rule does not explain another.
-	isOther := func(rule any) bool { return !mentions(encode(rule), "ipblocks requestprincipals request.auth") }
-	deniesMore := text(o.spec(), "action") == "DENY" && slices.ContainsFunc(rules, isOther)
-	if len(list) == 0 || deniesMore {
+	if len(list) == 0 || slices.ContainsFunc(rules, narrowsItsNetworks) {
 		list = append(list, guard{kind: unknown, source: source})
 	}
 	return list
+}
+
+// narrowsItsNetworks reports whether a rule that admits some networks has further conditions, which an allow list would lose.
+func narrowsItsNetworks(rule any) bool {
+	if !has(rule, "from.source.ipBlocks", "from.source.remoteIpBlocks") {
+		return false
+	}
+	hasBoth := has(rule, "from.source.ipBlocks") && has(rule, "from.source.remoteIpBlocks")
+	return hasBoth || has(rule, "when", "to.operation.paths", "to.operation.notPaths", "to.operation.methods", "to.operation.notMethods")
+}
+
+func istioDenyGuards(source string, rule any) (list []guard) {
+	for _, from := range at(rule, "from.source") { // each refuses on its own
+		list = append(list, listGuards(allowList, source, texts(from, "notIpBlocks", "notRemoteIpBlocks")...)...)
+		list = append(list, listGuards(denyList, source, texts(from, "ipBlocks", "remoteIpBlocks")...)...)
+	}
+	if namesPrincipals(rule) {
+		list = append(list, guard{kind: login, source: source})
+	}
+	if len(list) == 0 {
+		list = append(list, guard{kind: unknown, source: source})
+	}
+	return list
+}
+
+func namesPrincipals(rules any) bool {
+	return mentions(encode(rules), "requestprincipals request.auth")
 }
 
 func isUnconditional(rule any) bool {

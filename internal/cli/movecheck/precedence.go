@@ -1,6 +1,8 @@
 package movecheck
 
 import (
+	"cmp"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,9 +18,10 @@ func (s *survey) checkPrecedence(r *route) {
 		if !s.isBeside(r, other) || !other.admitsMoreThan(r) {
 			continue
 		}
-		if host := s.coveredHost(r, other); host != "" && !s.isRepeatedFor(r, host) {
-			s.report.add(Open, r, "would not get the requests for %s, which %s serves with less protection; first add a rule for that "+
-				"host, or protect that Ingress in the same way", host, other.object)
+		lost := slices.DeleteFunc(s.coveredHosts(r, other), func(host string) bool { return s.isRepeatedFor(r, host) })
+		if len(lost) > 0 {
+			s.report.add(Open, r, "would not get the requests for %s, which %s serves with less protection; first add a rule for each "+
+				"such host, or protect that Ingress in the same way", strings.Join(lost, " and "), other.object)
 		}
 		if r.outranks(other) {
 			s.report.add(Open, r, "Wherry ignores router.priority, so %s would get some of its requests with less protection; first "+
@@ -38,37 +41,34 @@ func (s *survey) isServedByTraefik(r *route) bool {
 	return mentions(r.controller, "traefik") || slices.ContainsFunc(proxiesOf(s.proxies, r), isTraefik)
 }
 
-// coveredHost returns a host of another Ingress whose requests r gets without naming that host, or "".
-func (s *survey) coveredHost(r, other *route) string {
-	if len(other.hosts) == 0 {
-		return ""
-	}
-	// By default, a wildcard has a longer rule than a host, and so a higher priority. A router without a host has a shorter rule.
-	explicit := s.explicitPriority(r)
-	winsByDefault := explicit == 0 && len(r.hosts) > 0
-	if !winsByDefault && explicit < other.priorityOf("/") {
-		return ""
-	}
-	for _, host := range other.hosts {
-		if !strings.HasPrefix(host, "*") && !slices.Contains(r.hosts, host) && r.servesOneOf([]string{host}) {
-			return host
-		}
-	}
-	return ""
+// coveredHosts returns the hosts of another Ingress whose requests r, or an IngressRoute that r replaces, gets without naming them.
+func (s *survey) coveredHosts(r, other *route) []string {
+	return slices.DeleteFunc(slices.Clone(other.hosts), func(host string) bool {
+		isNamed := strings.HasPrefix(host, "*") || slices.Contains(r.hosts, host)
+		return isNamed || s.priorityWithoutName(r, host) < other.priorityOf("/")
+	})
 }
 
-// explicitPriority returns the highest priority that is set on an Ingress or on the IngressRoutes that it replaces, or 0.
-func (s *survey) explicitPriority(r *route) int {
-	values := []string{r.Annotations[traefikRouter+"priority"]}
-	for _, former := range s.routes {
-		if former.Kind == "IngressRoute" && r.succeeds(former) {
-			values = append(values, texts(former.spec(), "routes.priority")...)
-		}
+// priorityWithoutName returns the highest priority of the routers that match a host by a wildcard, by an expression or by having no
+// host, or 0. It looks at an Ingress, and at the IngressRoutes that the Ingress replaces.
+func (s *survey) priorityWithoutName(r *route, host string) (highest int) {
+	explicit, _ := strconv.Atoi(r.Annotations[traefikRouter+"priority"]) // 0 if it is not set
+	hasWildcard := len(r.hosts) > 0 && r.servesOneOf([]string{host})
+	switch {
+	case hasWildcard: // its rule is longer than that of a host
+		highest = cmp.Or(explicit, math.MaxInt)
+	case slices.ContainsFunc(at(r.spec(), "rules"), func(rule any) bool { return !has(rule, "host") }):
+		highest = explicit
 	}
-	highest := 0
-	for _, value := range values {
-		n, _ := strconv.Atoi(value) // 0 if it is not set
-		highest = max(highest, n)
+	for _, former := range s.routes {
+		if former.Kind != "IngressRoute" || !r.succeeds(former) {
+			continue
+		}
+		for _, rule := range at(former.spec(), "routes") {
+			if !traefikHosts().MatchString(text(rule, "match")) {
+				highest = max(highest, priority(rule))
+			}
+		}
 	}
 	return highest
 }

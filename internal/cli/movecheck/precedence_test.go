@@ -27,6 +27,12 @@ func TestPrioritiesOfTraefik(t *testing.T) {
 		{"no host, and a priority", hostless(priority("1000")), Open, "default/metrics: would not get the requests for a.test"},
 		{"the priority of its predecessor", hostless("") + traefikRoute("old",
 			"routes: [{match: 'PathPrefix(`/metrics/`)', priority: 1000, services: [{name: app}]}]"), Open, "would not get the requests"},
+		{"a second host", hostless(priority("1000")) + ingress("own", "traefik", "/metrics/", withList) +
+			strings.Replace(ingress("two", "traefik", "/", ""), "rules: [", "rules: [{host: b.test}, ", 1),
+			Open, "the requests for b.test, which"},
+		{"a long rule without a host", hostless("") + traefikRoute("old",
+			"routes: [{match: 'PathPrefix(`/metrics/`) || PathPrefix(`/debug/`)', services: [{name: app}]}]"),
+			Open, "would not get the requests"},
 		{"dead end", traefikRoute("old", "routes: [{match: 'PathPrefix(`/admin`)', services: [{name: noop@internal}]}]"),
 			Open, "noop@internal"},
 		{"high priority", pair(priority("1000")+withLogin, ""), Open, lostPath},

@@ -195,6 +195,9 @@ func (s *survey) extensionGuards(r *route) (list []guard) {
 	if r.gateway != nil && has(r.gateway.spec(), "listeners.tls.frontendValidation") { // the API prunes this former field
 		list = append(list, guard{kind: certificate, source: "tls.frontendValidation of " + r.gateway.String()})
 	}
+	if r.Kind == "VirtualService" && slices.ContainsFunc(at(r.spec(), "http"), mayRefuse) {
+		list = append(list, guard{kind: unknown, source: "a rule that answers by itself, or matches more than the path"})
+	}
 	for _, g := range istioGateways(s.cluster, r) {
 		if slices.Contains(texts(g.spec(), "servers.tls.mode"), "MUTUAL") {
 			list = append(list, guard{kind: certificate, source: g.String()})

@@ -48,12 +48,13 @@ func (s *survey) isClosed(r *route, path string) bool {
 // requests. The longest path wins, so closingPath appends empty groups.
 func (s *survey) closingPath(r *route, path string) string {
 	literal := path[:strings.IndexAny(path+"$", `\.[(*+?{$`)]
+	literal = strings.ToLower(literal[:max(len(literal)-1, 1)]) // the last character may be optional, and case does not count
 	for _, other := range s.routes {
 		if !s.isBeside(r, other) || !other.servesOneOf(r.hosts) || other.refusesEverybody() {
 			continue
 		}
 		for _, rival := range other.paths() {
-			mayOverlap := other.hasExpressions() || strings.HasPrefix(rival, literal)
+			mayOverlap := other.hasExpressions() || strings.HasPrefix(strings.ToLower(rival), literal)
 			for mayOverlap && len(path) <= len(rival) {
 				path += "()"
 			}
