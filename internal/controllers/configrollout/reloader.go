@@ -84,7 +84,7 @@ func (sel selection) forReloader(s *store.Snapshot, resource string) (out []pods
 	search := isTrue(sel.annotations[reloader+"search"])
 	list := sel.ofKind(resource, "reload")
 	isListed := matcher(list)
-	for _, r := range podspec.ConfigSources(sel.pod) {
+	for _, r := range distinct(podspec.ConfigSources(sel.pod)) { // each lookup may decode a megabyte
 		if r.Resource != resource {
 			continue
 		}
