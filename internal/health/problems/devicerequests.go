@@ -2,6 +2,7 @@ package problems
 
 import (
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -66,30 +67,53 @@ type podDevices struct {
 	workloadResource string
 }
 
+// claims yields each existing claim of the pod once. A pod may name one claim thousands of times.
+func (d podDevices) claims() iter.Seq2[deviceclaims.Use, *resourcev1.ResourceClaim] {
+	return func(yield func(deviceclaims.Use, *resourcev1.ResourceClaim) bool) {
+		seen := map[string]bool{}
+		for _, use := range deviceclaims.OfPod(d.pod) {
+			if seen[use.Claim] {
+				continue
+			}
+			seen[use.Claim] = true
+			if claim := deviceClaim(d.search, d.pod, use); claim != nil && !yield(use, claim) {
+				return
+			}
+		}
+	}
+}
+
 // requests returns the pod's unallocated requests.
 func (d podDevices) requests() []deviceRequest {
 	var all []deviceRequest
-	for _, use := range deviceclaims.OfPod(d.pod) {
-		claim := deviceClaim(d.search, d.pod, use)
-		if claim == nil || claim.Status.Allocation != nil {
+	for use, claim := range d.claims() {
+		if claim.Status.Allocation != nil {
 			continue
 		}
+		for _, r := range d.search.devices().requestsOf(claim) {
+			r.howToChange = d.howToChangeClaim(use)
+			all = append(all, r)
+		}
+	}
+	return append(all, d.extendedRequests()...)
+}
+
+// requestsOf surveys the requests of a claim, once for all its pods.
+func (x *deviceIndex) requestsOf(claim *resourcev1.ResourceClaim) []deviceRequest {
+	return x.requests.get(keyOf(deviceclaims.Claims, claim.Namespace, claim.Name), func() (all []deviceRequest) {
 		for i := range claim.Spec.Devices.Requests {
 			spec := &claim.Spec.Devices.Requests[i]
 			admin := spec.Exactly != nil && ptr.Deref(spec.Exactly.AdminAccess, false)
-			r := deviceRequest{
-				origin:      "request " + spec.Name + " of ResourceClaim " + claim.Name,
-				howToChange: d.howToChangeClaim(use),
-			}
+			r := deviceRequest{origin: "request " + spec.Name + " of ResourceClaim " + claim.Name}
 			for _, a := range deviceclaims.Alternatives(spec) {
-				r.alternatives = append(r.alternatives, d.search.devices().survey(a, admin))
+				r.alternatives = append(r.alternatives, x.survey(a, admin))
 			}
 			if len(r.alternatives) > 0 {
 				all = append(all, r)
 			}
 		}
-	}
-	return append(all, d.extendedRequests()...)
+		return all
+	})
 }
 
 // howToChangeClaim says how to change the request of a claim. Claims and their templates are immutable.
@@ -139,9 +163,8 @@ func classFor(s *search, name corev1.ResourceName) *resourcev1.DeviceClass {
 // heldClaims returns the pod's allocated claims that tie the pod to some nodes.
 func (d podDevices) heldClaims() []*resourcev1.ResourceClaim {
 	var held []*resourcev1.ResourceClaim
-	for _, use := range deviceclaims.OfPod(d.pod) {
-		claim := deviceClaim(d.search, d.pod, use)
-		if claim != nil && claim.Status.Allocation != nil && claim.Status.Allocation.NodeSelector != nil {
+	for _, claim := range d.claims() {
+		if claim.Status.Allocation != nil && claim.Status.Allocation.NodeSelector != nil {
 			held = append(held, claim)
 		}
 	}
@@ -151,9 +174,8 @@ func (d podDevices) heldClaims() []*resourcev1.ResourceClaim {
 // awaitedClaim returns a claim that is reserved for the pod and has binding conditions, or "".
 func (d podDevices) awaitedClaim() string {
 	conditional := func(r resourcev1.DeviceRequestAllocationResult) bool { return len(r.BindingConditions) > 0 }
-	for _, use := range deviceclaims.OfPod(d.pod) {
-		claim := deviceClaim(d.search, d.pod, use)
-		if claim == nil || claim.Status.Allocation == nil {
+	for _, claim := range d.claims() {
+		if claim.Status.Allocation == nil {
 			continue
 		}
 		if deviceclaims.Reserved(claim, d.pod.UID) && slices.ContainsFunc(claim.Status.Allocation.Devices.Results, conditional) {

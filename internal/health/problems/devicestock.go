@@ -40,6 +40,7 @@ type deviceIndex struct {
 	surveys answers[string, wantedDevices]
 	// extended has the results of classFor.
 	extended answers[corev1.ResourceName, *resourcev1.DeviceClass]
+	requests answers[api.Key, []deviceRequest] // by claim
 	cost     uint64
 }
 

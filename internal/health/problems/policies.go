@@ -50,23 +50,26 @@ type policyCheck struct {
 	obstacles answers[podPort, obstacle]
 	ports     answers[*corev1.Pod, podspec.NamedPorts]
 	sizes     answers[*networkingv1.NetworkPolicy, int]
-	target    string         // the namespace of the current Service
-	work      map[string]int // by target, the bytes of the policies that were applied
+	account   policyAccount         // of the current connection
+	work      map[policyAccount]int // the bytes of the policies that were applied
 }
 
-// maxPolicyWork ends the check for the Services of one namespace, since all namespaces wait for one search.
+// policyAccount has the namespaces of a route and of its Service, so that neither can use up the work of the other's remaining routes.
+type policyAccount struct{ route, service string }
+
+// maxPolicyWork ends the check for one policyAccount, since all namespaces wait for one search.
 const maxPolicyWork = 64 << 20
 
 // checkPolicies reports the Ingresses and routes whose backend or authentication server a NetworkPolicy closes to ingressd.
 func checkPolicies(s *search, connections []ingresses.Connection) {
-	c := &policyCheck{search: s, work: map[string]int{}}
+	c := &policyCheck{search: s, work: map[policyAccount]int{}}
 	groups := firstOfGroup[string]{}
 	for _, to := range connections {
 		unrestricted := len(c.policiesIn(to.Service.Namespace))+len(c.policiesIn(routing.Namespace)) == 0
 		if unrestricted || s.find(sourceKey(to.For), aspectNetwork) != nil {
 			continue
 		}
-		c.target = to.Service.Namespace
+		c.account = policyAccount{route: sourceKey(to.For).Namespace, service: to.Service.Namespace}
 		if o := c.obstacleTo(to); o.policy != nil {
 			f := s.add(blockedByPolicy(s, to, o))
 			if !f.Quiet { // a new route must not hide the outage of an older route
@@ -140,7 +143,7 @@ func (c *policyCheck) podsWith(namespace string, set labels.Set) []*corev1.Pod {
 func (c *policyCheck) obstacleTo(to ingresses.Connection) obstacle {
 	for _, pod := range c.podsWith(to.Service.Namespace, to.Service.Spec.Selector) {
 		for _, port := range tcpNumbers(c.namedPortsOf(pod), to.Port) {
-			if c.work[c.target] > maxPolicyWork {
+			if c.work[c.account] > maxPolicyWork {
 				return obstacle{}
 			}
 			if o := c.obstacles.get(podPort{pod, port}, func() obstacle { return c.obstacleAt(pod, port) }); o.policy != nil {
@@ -165,7 +168,7 @@ func (c *policyCheck) obstacleAt(pod *corev1.Pod, port int32) obstacle {
 // checkEnd applies the policies of one end of a flow.
 func (c *policyCheck) checkEnd(f flow, end *corev1.Pod, direction networkingv1.PolicyType) (first obstacle) {
 	for _, p := range c.policiesIn(end.Namespace) {
-		c.work[c.target] += c.sizes.get(p, p.Spec.Size)
+		c.work[c.account] += c.sizes.get(p, p.Spec.Size)
 		if !slices.Contains(p.Spec.PolicyTypes, direction) || !labelselector.Matches(&p.Spec.PodSelector, end.Labels) {
 			continue
 		}
