@@ -160,15 +160,15 @@ func (c *capture) cloned(ctx context.Context, clone *Clone) (f *os.File, err err
 		clone.file = nil
 		return f, nil
 	}
-	hasRoom := func() bool {
-		spare, err := c.reader.space.spare(c.claimed)
+	obtainRoom := func() bool {
+		spare, err := c.reader.space.makeSpare(c.claimed)
 		return err == nil && spare >= 0
 	}
 	f, err = c.allocate(layout)
 	if err != nil {
 		return nil, err
 	}
-	err = whileRoom(ctx, hasRoom, func(ctx context.Context) error { return layout.Copy(ctx, f, clone.data()) })
+	err = whileRoom(ctx, obtainRoom, func(ctx context.Context) error { return layout.Copy(ctx, f, clone.data()) })
 	if errors.Is(err, ErrNoRoom) {
 		err = fmt.Errorf("%w for the writes during the copy: %s", err, spaceRemedy)
 	}

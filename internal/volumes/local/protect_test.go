@@ -146,7 +146,7 @@ func TestTinyDataStayAndBlockNothing(t *testing.T) {
 func TestSnapshotLeavesClaimsTheirSpaceBesideProtectedData(t *testing.T) {
 	b, _ := protectingBed(t)
 	b.trashed("photos", 80, 40)
-	if spare, err := b.d.Space.spare(45 * mib); spare > 5*mib || err != nil {
+	if spare, err := b.d.Space.makeSpare(45 * mib); spare > 5*mib || err != nil {
 		t.Errorf("a copy may take %d bytes, %v; a claim of 45 MiB that is not created yet leaves 5 MiB", spare, err)
 	}
 }
@@ -231,6 +231,8 @@ func TestWorthlessTrashGoesBeforeDeletedData(t *testing.T) {
 
 func TestWorthlessTrashBlocksNoClone(t *testing.T) {
 	b, disk := protectingBed(t)
+	b.trashed("photos", 5, 5)
+	b.backdate(2*day, trashDir, "photos", aboutFile)
 	b.fillWithScratch()
 	free, err := b.d.Space.unused()
 	b.no(err)
@@ -238,13 +240,41 @@ func TestWorthlessTrashBlocksNoClone(t *testing.T) {
 	if b.d.Space.HasRoom() {
 		t.Fatal("the disk is not full")
 	}
-	if !b.d.Space.obtainRoom() || len(b.removed) != 1 {
-		t.Errorf("removed %q, want room from one volume", b.removed)
+	clone, err := b.d.Mounter.PrepareClone(&Tree{device: &device{}})
+	b.no(err)
+	b.no(clone.Close())
+	if len(b.removed) != 1 || !b.isInTrash("photos") {
+		t.Errorf("removed %q, want room from one ephemeral volume", b.removed)
 	}
 }
 
-func TestWorthlessTrashBlocksNoDrill(t *testing.T) {
+func TestDrillPurgesNothingForSpaceThatItDoesNotUse(t *testing.T) {
 	b, _ := protectingBed(t)
 	b.fillWithScratch()
-	b.no(b.d.Mounter.Scratch(t.Context(), 20*mib, func(context.Context, *Tree) error { return nil }))
+	if free, err := b.d.Space.unused(); err != nil || free >= 40*mib {
+		t.Fatalf("%d bytes are free, want too few for the drill: %v", free, err)
+	}
+	idle := func(context.Context, *Tree) error { return nil }
+	b.no(b.d.Mounter.Scratch(t.Context(), 20*mib, idle))
+	if err := b.d.Mounter.Scratch(t.Context(), 50*mib, idle); !errors.Is(err, ErrNoRoom) {
+		t.Errorf("a drill that needs more than the trash has: got %v, want ErrNoRoom", err)
+	}
+	b.wantRemoved()
+}
+
+// An image that was attached when it was deleted has kept its reserved space.
+func TestCopyPurgesNothingIfTrimmingIsEnough(t *testing.T) {
+	b, _ := protectingBed(t)
+	for _, handle := range []string{"a", "b"} {
+		b.no(b.write(handle, 40, 15))
+		b.no(b.d.Trash.Delete(handle, "scratch"))
+	}
+	for _, handle := range []string{"a", "b"} {
+		b.no(untrim(b.d.Space.trashImage(Stored{Handle: handle})))
+	}
+	defer b.d.Space.lock()()
+	if spare, err := b.d.Space.makeSpareLocked(0, 20*mib); err != nil || spare < 20*mib {
+		t.Errorf("%d bytes are spare, want at least 20 MiB: %v", spare, err)
+	}
+	b.wantRemoved()
 }

@@ -19,33 +19,40 @@ func (s *Space) HasRoom() bool {
 }
 
 // obtainRoom is HasRoom, but purges worthless trash if that makes room.
-func (s *Space) obtainRoom() bool { return s.obtain(1) == nil }
+func (s *Space) obtainRoom() bool {
+	if s.HasRoom() {
+		return true
+	}
+	defer s.lock()()
+	return s.purgeWorthlessLocked(1) == nil && s.HasRoom()
+}
 
-// obtain returns ErrNoRoom unless volumes could take a number of bytes. It purges worthless trash if that is enough.
-func (s *Space) obtain(bytes int64) error {
+// checkObtainable returns ErrNoRoom unless a number of bytes are free for volumes, or taken by worthless trash. It purges nothing.
+func (s *Space) checkObtainable(bytes int64) error {
 	if free, err := s.unused(); err != nil || free >= bytes {
 		return err
 	}
 	defer s.lock()()
-	spare, err := s.makeSpareLocked(0, bytes)
-	if err == nil && spare < bytes {
+	free, worthless, err := s.reclaimableLocked()
+	if err == nil && free+SizeOf(worthless) < bytes {
 		return ErrNoRoom
 	}
 	return err
 }
 
-// WhileRoom calls work with a context that ends with the cause ErrNoRoom before the node is under disk pressure.
+// WhileRoom calls work with a context that ends with the cause ErrNoRoom before the node is under disk pressure. Worthless trash is
+// purged as work takes its space.
 func (s *Space) WhileRoom(ctx context.Context, work func(context.Context) error) error {
 	return whileRoom(ctx, s.obtainRoom, work)
 }
 
-func whileRoom(ctx context.Context, hasRoom func() bool, work func(context.Context) error) error {
+func whileRoom(ctx context.Context, obtainRoom func() bool, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer cancel(nil)
 	watching.Go(func() {
-		for hasRoom() && wake.Sleep(ctx, 200*time.Millisecond) {
+		for obtainRoom() && wake.Sleep(ctx, 200*time.Millisecond) {
 		}
 		cancel(ErrNoRoom)
 	})

@@ -119,12 +119,13 @@ func (s *Snapshots) Take(ctx context.Context, r SnapshotRequest) error {
 }
 
 // checkNewClaims returns an error if the space of a new snapshot has gone to a claim, before the scheduler learnt of the snapshot.
+// Worthless trash goes before the snapshot does.
 func (s *Snapshots) checkNewClaims(before int64, claimed func() (int64, error)) error {
 	now, err := claimed()
 	if err != nil || now <= before {
 		return err
 	}
-	spare, err := s.space.spare(now)
+	spare, err := s.space.makeSpare(now)
 	if err == nil && spare < 0 {
 		return fmt.Errorf("a new claim needs the space of the snapshot in %s: %s: %w", s.files.root, spaceRemedy, unix.ENOSPC)
 	}

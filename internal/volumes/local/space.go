@@ -176,18 +176,24 @@ func (s *Space) makeRoom(need int64) error {
 	}
 }
 
-// reclaimLocked purges volumes that nobody would miss, until need more bytes are free. No quota counts these volumes, so they must not
-// keep anybody from making a copy. It purges nothing if they are too small.
-func (s *Space) reclaimLocked(need int64) error {
-	trash, err := s.trimTrash()
-	if err != nil {
+// purgeWorthlessLocked purges volumes that nobody would miss, until want bytes are free. No quota counts these volumes, so they must
+// not keep anybody from making a copy. It purges nothing if they are too small.
+func (s *Space) purgeWorthlessLocked(want int64) error {
+	free, worthless, err := s.reclaimableLocked()
+	if err != nil || free+SizeOf(worthless) < want {
 		return err
 	}
-	worthless := filter.Slice(trash, s.isWorthless)
-	if SizeOf(worthless) < need {
-		return nil
+	return s.purgeFor(worthless, want-free, SpaceForVolume)
+}
+
+// reclaimableLocked trims the trash, and then returns the result of unused and the volumes that nobody would miss.
+func (s *Space) reclaimableLocked() (free int64, worthless []Stored, err error) {
+	trash, err := s.trimTrash()
+	if err != nil {
+		return 0, nil, err
 	}
-	return s.purgeFor(worthless, need, SpaceForVolume)
+	free, err = s.unused()
+	return free, filter.Slice(trash, s.isWorthless), err
 }
 
 // trimTrash trims the volumes in the trash, which may still have been attached when they were deleted. It returns the
@@ -282,15 +288,15 @@ func (s *Space) takenLocked() (total int64, err error) {
 	return total - held, err
 }
 
-// spare returns how many bytes a copy may take, so that the trash stays and Capacity does not fall below claimed. It first tries to
-// reclaim what is missing for a result of at least 0.
-func (s *Space) spare(claimed int64) (int64, error) {
+// makeSpare returns how many bytes a copy may take, so that the trash stays and Capacity does not fall below claimed. It first purges
+// worthless trash if that gives a result of at least 0.
+func (s *Space) makeSpare(claimed int64) (int64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.makeSpareLocked(claimed, 0)
 }
 
-// makeSpareLocked is spare for a result of at least want.
+// makeSpareLocked is makeSpare for a result of at least want.
 func (s *Space) makeSpareLocked(claimed, want int64) (int64, error) {
 	free, taken, err := s.usageLocked()
 	if err != nil {
@@ -299,7 +305,7 @@ func (s *Space) makeSpareLocked(claimed, want int64) (int64, error) {
 	isShort := free < want
 	leavesRoomForClaims := free+taken-claimed >= want
 	if isShort && leavesRoomForClaims {
-		if err := s.reclaimLocked(want - free); err != nil {
+		if err := s.purgeWorthlessLocked(want); err != nil {
 			return 0, err
 		}
 		free, taken, err = s.usageLocked()
@@ -317,7 +323,7 @@ func (s *Space) usageLocked() (free, taken int64, err error) {
 }
 
 // allocateCopy returns a file without a name that has the space for a copy, and calls taken, unless that is nil. Unlike a volume, a
-// copy purges only worthless trash. claimed is as for spare, and remedy is the advice if there is no room.
+// copy purges only worthless trash. claimed is as for makeSpare, and remedy is the advice if there is no room.
 func (s *Space) allocateCopy(layout sparse.Layout, claimed int64, remedy string, taken func()) (*os.File, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -158,7 +158,7 @@ func populate(ctx context.Context, image *os.File, write func(*Tree) error) erro
 // Scratch calls write with an empty volume that vanishes afterwards. It takes at most half of the space that volumes could
 // still take, and gives the space back as soon as others need it.
 func (m *Mounter) Scratch(ctx context.Context, size int64, write func(context.Context, *Tree) error) error {
-	if err := m.space.obtain(2 * round(size)); err != nil {
+	if err := m.space.checkObtainable(2 * round(size)); err != nil {
 		return err
 	}
 	image, err := m.files.sparseFile(round(size))

@@ -191,9 +191,9 @@ func Chosen(v *corev1.PersistentVolume) bool {
 }
 
 // Admitted reports whether an administrator has brought data into a volume, by its last transfer. A revert counts only as a part of a
-// restore, because an editor can cause one with an update that fails.
+// restore. The rollback of an update does not count, whoever has asked for it, because an editor can cause a rollback too.
 func Admitted(v *corev1.PersistentVolume) bool {
 	t := TransferOf(v)
-	isAutomatic := t.Kind == Revert && t.PartOf == ""
-	return Chosen(v) && !isAutomatic
+	isRollback := t.Kind == Revert && t.PartOf == ""
+	return Chosen(v) && !isRollback
 }

@@ -90,3 +90,18 @@ func TestOwns(t *testing.T) {
 		})
 	}
 }
+
+func TestWhichTransfersAdmitAClaim(t *testing.T) {
+	for transfer, want := range map[string]bool{
+		`{"kind": "Restore", "state": "Done"}`:               true,
+		`{"kind": "Restore", "state": "Failed"}`:             false,
+		`{"kind": "Revert", "state": "Done", "partOf": "r"}`: true,
+		`{"kind": "Revert", "state": "Done"}`:                false,
+		`{"kind": "Clone", "state": "Done"}`:                 false,
+	} {
+		v := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{TransferAnnotation: transfer}}}
+		if got := Admitted(v); got != want {
+			t.Errorf("%s: got %v, want %v", transfer, got, want)
+		}
+	}
+}
