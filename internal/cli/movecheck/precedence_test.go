@@ -87,6 +87,8 @@ func TestPathThatASnippetCloses(t *testing.T) {
 		{"closed", app("") + closing("0.0.0.0/0,::/0"), Open, ""},
 		{"a longer expression wins", app("") + closing("0.0.0.0/0,::/0") + ingress("b", "nginx", "'/(m|n).+/x'", nginx+"use-regex: 'true'"),
 			Open, "the path /metrics()(),"},
+		{"more groups than necessary", app("") + strings.Replace(closing("0.0.0.0/0,::/0"), "/metrics", "/metrics()()", 1), Open, ""},
+		{"a literal caret", ingress("app", "nginx", "/", nginx+`server-snippet: 'location ^~ ^/a { deny all; }'`), Open, `the path \^/a,`},
 		{"closed for some", app("") + closing("10.0.0.0/8"), Open, "the path /metrics(),"},
 	})
 }

@@ -37,9 +37,14 @@ const everybody = "0.0.0.0/0,::/0"
 
 // isClosed reports whether a path would refuse everybody on all hosts of a route. The path is an expression.
 func (s *survey) isClosed(r *route, path string) bool {
+	closing := s.closingPath(r, path)
+	isLongEnough := func(own string) bool {
+		rest, found := strings.CutPrefix(own, closing)
+		return found && strings.ReplaceAll(rest, "()", "") == ""
+	}
 	return slices.ContainsFunc(s.routes, func(other *route) bool {
 		lacksHost := slices.ContainsFunc(r.hosts, func(host string) bool { return !slices.Contains(other.hosts, host) })
-		hasPath := other.hasExpressions() && slices.Contains(other.paths(), s.closingPath(r, path))
+		hasPath := other.hasExpressions() && slices.ContainsFunc(other.paths(), isLongEnough)
 		return s.isBeside(r, other) && !lacksHost && hasPath && other.refusesEverybody()
 	})
 }
@@ -48,7 +53,8 @@ func (s *survey) isClosed(r *route, path string) bool {
 // requests. The longest path wins, so closingPath appends empty groups.
 func (s *survey) closingPath(r *route, path string) string {
 	literal := path[:strings.IndexAny(path+"$", `\.[(*+?{$`)]
-	literal = strings.ToLower(literal[:max(len(literal)-1, 1)]) // the last character may be optional, and case does not count
+	literal = literal[:max(len(literal)-1, 0)] // the last character may be optional
+	literal = strings.ToLower(literal)
 	for _, other := range s.routes {
 		if !s.isBeside(r, other) || !other.servesOneOf(r.hosts) || other.refusesEverybody() {
 			continue
