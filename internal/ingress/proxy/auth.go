@@ -14,8 +14,10 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/dscp"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -84,10 +86,23 @@ type reach struct {
 	exempt  *routing.Source // see checkGateways
 	cluster []netip.Prefix
 	service []netip.Addr
+	// anonymous means that a connection to any other address than those of service gets dscp.Anonymous.
+	anonymous bool
 }
 
 // reachKey is the key of a reach in the context of dial.
 type reachKey struct{}
+
+// control is the Control function of a net.Dialer.
+func (r reach) control(network, address string, socket syscall.RawConn) error {
+	if err := cmp.Or(r.check(address), checkDestination(address)); err != nil {
+		return err
+	}
+	if !r.anonymous || slices.Contains(r.service, parseAddress(address)) {
+		return nil
+	}
+	return dscp.MarkAnonymous(network, socket)
+}
 
 func (r reach) check(address string) error {
 	if to := parseAddress(address); contains(r.cluster, to) && !slices.Contains(r.service, to) {
@@ -187,7 +202,7 @@ func (a *authenticator) authResponse() (*http.Response, error) {
 		own = a.sel.gateway.id.gateway
 	}
 	cluster := a.proxy.table.Load().cluster
-	allowed := reach{table: &a.proxy.table, exempt: &own, cluster: cluster, service: a.sel.route.ExternalAuth.Addresses}
+	allowed := reach{table: &a.proxy.table, exempt: &own, cluster: cluster, service: a.sel.route.ExternalAuth.Addresses, anonymous: true}
 	ctx, cancel := context.WithTimeout(context.WithValue(a.req.in.Context(), reachKey{}, allowed), a.proxy.wait.auth)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, cmp.Or(a.sel.route.ExternalAuth.Method, http.MethodGet), target, nil)

@@ -13,7 +13,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/certparse"
@@ -304,9 +303,7 @@ func dial(ctx context.Context, address string, restricted bool) (net.Conn, error
 		return d.DialContext(ctx, "tcp", address)
 	}
 	allowed, _ := ctx.Value(reachKey{}).(reach)
-	d.Control = func(_, resolved string, _ syscall.RawConn) error {
-		return cmp.Or(allowed.check(resolved), checkDestination(resolved))
-	}
+	d.Control = allowed.control
 	return dialWithSafeSearch(address, allowed.homeZone(), resolvConf, func(to string) (net.Conn, error) {
 		return d.DialContext(ctx, "tcp", to)
 	})

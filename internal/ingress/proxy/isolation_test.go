@@ -2,12 +2,17 @@ package proxy
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/dscp"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
 	"github.com/wherry-project/wherry/internal/routing"
 )
@@ -42,6 +47,42 @@ func TestRegularExpressionsHaveALimit(t *testing.T) {
 		chosen, decided := c.byHeader(http.Header{"H": {value}})
 		equal(t, "canary", chosen, want)
 		equal(t, "decided", decided, true)
+	}
+}
+
+func TestAuthURLIsAnonymousExceptAtItsService(t *testing.T) {
+	b := newBed(t)
+	reaches := make(chan reach, 1)
+	b.dial = func(ctx context.Context, _ string, _ bool) (net.Conn, error) {
+		reaches <- ctx.Value(reachKey{}).(reach)
+		return nil, net.ErrClosed
+	}
+	auth := &routing.ExternalAuth{URL: "http://sso.test", Addresses: []netip.Addr{netip.MustParseAddr("10.96.0.9")}}
+	b.apply(&routing.Route{Target: b.echo("web"), ExternalAuth: auth})
+	equal(t, "without a server", b.get("http://a.test/").result(), "500")
+	allowed := <-reaches
+	const marked = dscp.Anonymous << 2
+	for _, tt := range []struct {
+		network, address            string
+		family, level, option, want int
+	}{
+		{"tcp4", "10.96.0.9:80", unix.AF_INET, unix.IPPROTO_IP, unix.IP_TOS, 0},
+		{"tcp4", "192.0.2.1:31000", unix.AF_INET, unix.IPPROTO_IP, unix.IP_TOS, marked},
+		{"tcp6", "[2001:db8::1]:31000", unix.AF_INET6, unix.IPPROTO_IPV6, unix.IPV6_TCLASS, marked},
+	} {
+		fd, err := unix.Socket(tt.family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0) // it is never connected
+		if err != nil {
+			t.Fatal(err)
+		}
+		socket := os.NewFile(uintptr(fd), "socket")
+		raw, err := socket.SyscallConn()
+		if err == nil {
+			err = allowed.control(tt.network, tt.address, raw)
+		}
+		got, failed := unix.GetsockoptInt(fd, tt.level, tt.option)
+		if err := errors.Join(err, failed, socket.Close()); err != nil || got != tt.want {
+			t.Errorf("%s: the traffic class is %#x, want %#x: %v", tt.address, got, tt.want, err)
+		}
 	}
 }
 

@@ -66,22 +66,21 @@ func TestInformationalResponsesAreDropped(t *testing.T) {
 
 func TestFieldsOfAResponseAreLimited(t *testing.T) {
 	for _, tc := range []struct {
-		status, fields int
-		want           string
+		fields int
+		want   string
 	}{
-		{http.StatusNoContent, maxResponseFields / 2, "204"},
-		{http.StatusNoContent, maxResponseFields + 1, "502"},
+		{maxResponseFields / 2, "204"},
+		{maxResponseFields + 1, "502"},
 	} {
 		withFakeClock(t, func(t *testing.T, b *bed) {
 			address := b.endpoint(func(w http.ResponseWriter, _ *http.Request) {
 				for i := range tc.fields {
 					w.Header().Set(fmt.Sprint("F", i), "")
 				}
-				w.WriteHeader(tc.status)
-				clear(w.Header())
+				w.WriteHeader(http.StatusNoContent)
 			})
 			b.apply(&routing.Route{Target: b.backend("web", address)})
-			equal(t, fmt.Sprint(tc.status, " with ", tc.fields, " fields"), b.open(b.plain).ask(getRoot).result()[:3], tc.want)
+			equal(t, fmt.Sprint(tc.fields, " fields"), b.open(b.plain).ask(getRoot).result()[:3], tc.want)
 		})
 	}
 }

@@ -10,6 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/net/ipv4"
+	"golang.org/x/net/ipv6"
+
+	"github.com/wherry-project/wherry/internal/base/dscp"
 	"github.com/wherry-project/wherry/internal/netns"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/link"
@@ -214,6 +218,50 @@ func testPackets(t *testing.T, n *node) {
 					}
 				}
 			}
+		}
+	}
+}
+
+func TestAnonymousConnectionIsNoPeer(t *testing.T) { inBothFamilies(t, testAnonymous) }
+
+func testAnonymous(t *testing.T, n *node) {
+	rules, err := Open(n.ns)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer rules.Close()
+	a, b := n.pods[0].Addresses[0], n.pods[1].Addresses[0]
+	byPod := Rule{Peers: []netip.Addr{a}, AnyPort: true}
+	for i, tt := range []struct {
+		name    string
+		rule    Rule
+		mark    int
+		arrives bool
+	}{
+		{"from the pod", byPod, dscp.Anonymous, false},
+		{"another code point", byPod, dscp.Anonymous | 0b100000, true},
+		{"from everybody", Rule{AnyPeer: true, AnyPort: true}, dscp.Anonymous, true},
+		{"from a block", Rule{Blocks: []Block{{Range: netip.PrefixFrom(a, a.BitLen())}}, AnyPort: true}, dscp.Anonymous, true},
+	} {
+		cfg := Config{Pods: []Pod{{Address: b, To: []string{"x/p"}}}, Policies: []Policy{{Name: "x/p", To: []Rule{tt.rule}}}}
+		if err := rules.Apply(t.Context(), cfg); err != nil {
+			t.Fatal(err)
+		}
+		port := uint16(7000 + i)
+		server, client := n.listen(1, port), n.listen(0, port)
+		if a.Is4() {
+			err = ipv4.NewPacketConn(client).SetTOS(tt.mark << 2)
+		} else {
+			err = ipv6.NewPacketConn(client).SetTrafficClass(tt.mark << 2)
+		}
+		if err == nil {
+			_, err = client.WriteTo([]byte("pod"), net.UDPAddrFromAddrPort(netip.AddrPortFrom(b, port)))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := n.arrived(1, server, tt.arrives); got != tt.arrives {
+			t.Errorf("%s: the packet arrives: %v, want %v", tt.name, got, tt.arrives)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/wherry-project/wherry/internal/base/dscp"
 	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
@@ -164,7 +165,11 @@ func (t *table) peers(d direction, name string, r Rule) []nft.Rule {
 	if r.AnyPeer {
 		return []nft.Rule{nil}
 	}
-	return append(t.match(t.Family.AddrSet(name, r.Peers), d.peer), t.match(t.Family.RangeSet(name, r.Blocks), d.peer)...)
+	pods := t.match(t.Family.AddrSet(name, r.Peers), d.peer)
+	if d == to && pods != nil {
+		pods[0] = append(pods[0], nft.WithoutDSCP(dscp.Anonymous))
+	}
+	return append(pods, t.match(t.Family.RangeSet(name, r.Blocks), d.peer)...)
 }
 
 // match adds a set and returns the match for its elements. For an empty set it does nothing.

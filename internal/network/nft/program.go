@@ -170,6 +170,19 @@ func (s icmpType) compile(p *program) {
 	)
 }
 
+func (s withoutDSCP) compile(p *program) {
+	shift := 2 // the position of the six bits in the header's first two bytes
+	if p.family == IPv6 {
+		shift = 6
+	}
+	inHeader := func(bits uint8) []byte { return binary.BigEndian.AppendUint16(nil, uint16(bits)<<shift) }
+	p.add(
+		&expr.Payload{DestRegister: register(0), Base: expr.PayloadBaseNetworkHeader, Len: 2},
+		&expr.Bitwise{SourceRegister: register(0), DestRegister: register(0), Len: 2, Mask: inHeader(0b111111), Xor: make([]byte, 2)},
+		&expr.Cmp{Op: expr.CmpOpNeq, Register: register(0), Data: inHeader(s.value)},
+	)
+}
+
 func (s toLocal) compile(p *program) { p.isLocal(DestinationAddr) }
 
 func (s fromLocal) compile(p *program) { p.isLocal(SourceAddr) }

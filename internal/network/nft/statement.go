@@ -139,6 +139,9 @@ func FromLocal() Statement { return fromLocal{} }
 // ICMPType matches ICMP packets whose type is in a range, with both ends.
 func ICMPType(first, last uint8) Statement { return icmpType{first, last} }
 
+// WithoutDSCP matches packets that have another differentiated services code point (RFC 2474).
+func WithoutDSCP(value uint8) Statement { return withoutDSCP{value} }
+
 // SourceElsewhere matches packets whose source address is not routed through the link on which
 // they arrived.
 func SourceElsewhere() Statement { return sourceElsewhere{} }
@@ -220,6 +223,7 @@ type (
 	toLocal         struct{}
 	fromLocal       struct{}
 	icmpType        struct{ first, last uint8 }
+	withoutDSCP     struct{ value uint8 }
 	sourceElsewhere struct{}
 	translated      struct{}
 	masqueraded     struct{}
@@ -280,6 +284,7 @@ func (s member) text() string          { return operandsText(s.ops) + not(s.not)
 func (s toLocal) text() string         { return "fib daddr type local" }
 func (s fromLocal) text() string       { return "fib saddr type local" }
 func (s icmpType) text() string        { return fmt.Sprintf("icmp type %d-%d", s.first, s.last) }
+func (s withoutDSCP) text() string     { return fmt.Sprintf("ip dscp != %d", s.value) }
 func (s sourceElsewhere) text() string { return "fib saddr . iif oif 0" }
 func (s translated) text() string      { return "ct status dnat" }
 func (s masqueraded) text() string     { return "ct status snat ct direction original" }

@@ -100,7 +100,7 @@ func Wherry() Rules {
 			"testkit": {Tools, "apiserver cluster reconcile store testbed backup nodeapi volumestate api base"},
 		},
 		Layers: []string{
-			`base/execsize base/grpcbuffers base/labelselector base/lazyregexp base/liveheap base/regexpcost ingress/proxy/hello`,
+			`base/dscp base/execsize base/grpcbuffers base/labelselector base/lazyregexp base/liveheap base/regexpcost ingress/proxy/hello`,
 			`base/atomicfile base/beneath base/bytestream base/cache base/certparse base/connlimit base/crontab base/keyed
 			base/filecopy base/filter base/guard base/imagetag base/messages base/mounts base/prototime base/quantities base/safeyaml
 			base/derivedmac base/drbdversion base/filetree base/seconds base/wallclock base/wake base/writable routing
