@@ -83,7 +83,7 @@ func (w *Worker) act(ctx context.Context, s step) error {
 }
 
 // tearDown removes the pod's resources from the node, except its logs and its directory, which holds
-// the last status. The status is on disk before the runtime forgets how the containers ended. The
+// the last status. The status is on disk before the runtime forgets how the containers ended, unless killIfBusy came first. The
 // rest happens in the background, so the worker can still serve log requests.
 func (w *Worker) tearDown(ctx context.Context) error {
 	p := w.record

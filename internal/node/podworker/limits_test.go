@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func TestPullSecretsAreLimited(t *testing.T) {
@@ -84,7 +86,10 @@ func TestForcedDeletionEndsAnyPodSoon(t *testing.T) {
 }
 
 // stuckRuntime never returns from the start of the container "stuck", like a start that reads a FIFO of its image.
-type stuckRuntime struct{ runtime.Runtime }
+type stuckRuntime struct {
+	runtime.Runtime
+	killed *atomic.Bool
+}
 
 func (r stuckRuntime) StartContainer(ctx context.Context, pod string, cfg runtime.ContainerConfig) (runtime.Container, error) {
 	if slices.Contains(cfg.Env, "NAME=stuck") {
@@ -94,7 +99,17 @@ func (r stuckRuntime) StartContainer(ctx context.Context, pod string, cfg runtim
 }
 
 // KillSandbox ends no process, as with cgroup v1.
-func (stuckRuntime) KillSandbox(context.Context, string) error { return nil }
+func (r stuckRuntime) KillSandbox(context.Context, string) error {
+	r.killed.Store(true)
+	return nil
+}
+
+func (r stuckRuntime) RemoveSandbox(ctx context.Context, pod string) error {
+	if !r.killed.Load() {
+		return errors.New("the sandbox has not been killed")
+	}
+	return r.Runtime.RemoveSandbox(ctx, pod)
+}
 
 func TestBusyWorkerKeepsNoEndedPodRunning(t *testing.T) {
 	for _, tt := range []struct {
@@ -105,7 +120,7 @@ func TestBusyWorkerKeepsNoEndedPodRunning(t *testing.T) {
 		{"eviction", func(w *Worker) { w.Evict(Eviction{}) }},
 	} {
 		inBubble(t, func(b *bed) {
-			b.hook = func(rt runtime.Runtime) runtime.Runtime { return stuckRuntime{rt} }
+			b.hook = func(rt runtime.Runtime) runtime.Runtime { return stuckRuntime{rt, new(atomic.Bool)} }
 			b.restart()
 			w := b.run(podOf(corev1.RestartPolicyAlways, con("hog", "deaf"), con("stuck", "serve")))
 			time.Sleep(maxBusy + time.Second)
@@ -156,6 +171,19 @@ func TestOrphansOfANamespaceAreLimited(t *testing.T) {
 	if err := orphans.check("eve"); err != nil {
 		t.Errorf("after an orphan has been removed: %v", err)
 	}
+}
+
+func TestStuckOrphansBlockNoNamespaceForGood(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		var orphans orphanMounts
+		for range maxOrphans {
+			orphans.add(make(chan struct{}), podMounts{namespace: "nfs", count: 2})
+		}
+		time.Sleep(orphanCountsFor)
+		if err := orphans.check("nfs"); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // The fake creates each subPath anew, as a real volume does for a subPathExpr that changes with every restart.

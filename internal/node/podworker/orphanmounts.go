@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"sync"
+	"time"
 )
 
 // maxOrphanMounts is the number of mounts of a namespace's orphans at which its new pods wait. An orphan is a pod that is gone from the
@@ -14,10 +15,16 @@ const maxOrphanMounts = 4 * maxNodeMounts
 // maxOrphans is the number of a namespace's orphans at which its new pods wait. Their volumes may be in memory.
 const maxOrphans = 16
 
+// orphanCountsFor is how long an orphan counts against maxOrphans. An older orphan waits for a driver or a server, which the namespace
+// may have to replace with a new pod.
+const orphanCountsFor = 5 * time.Minute
+
 // podMounts is the result of countMounts for a pod.
 type podMounts struct {
 	namespace string
 	count     int
+	// deleted is when the pod became an orphan.
+	deleted time.Time
 }
 
 // orphanMounts has the mounts of the node's orphans. Its zero value is ready, and it is safe for concurrent use.
@@ -35,6 +42,7 @@ func (o *orphanMounts) add(done <-chan struct{}, mounts podMounts) {
 	if o.pods == nil {
 		o.pods = map[<-chan struct{}]podMounts{}
 	}
+	mounts.deleted = time.Now()
 	o.pods[done] = mounts
 }
 
@@ -46,9 +54,12 @@ func (o *orphanMounts) check(namespace string) error {
 	pods := 0
 	count := 0
 	for _, m := range o.pods {
-		if m.namespace == namespace {
+		if m.namespace != namespace {
+			continue
+		}
+		count += m.count
+		if time.Since(m.deleted) < orphanCountsFor {
 			pods++
-			count += m.count
 		}
 	}
 	if count >= maxOrphanMounts {
