@@ -57,22 +57,18 @@ func New(w reconcile.Writer, events reconcile.Recorder, clusterKey ClusterKey, s
 		c := &controller{k, w, events, clusterKey, paces{settle, map[reconcile.Key]pace{}}}
 		out = append(out, reconcile.Controller{
 			Name: Identity.Name + " of " + k.resource, Reconcile: c.reconcile,
-			Inputs: []reconcile.Input{{Resource: k.resource}, {Resource: "configmaps", Keys: c.users},
-				{Resource: "secrets", Keys: c.users}},
+			Inputs: []reconcile.Input{{Resource: k.resource}, {Resource: "configmaps", Keys: c.inNamespace},
+				{Resource: "secrets", Keys: c.inNamespace}},
 		})
 	}
 	return out
 }
 
-// users returns the workloads that a changed object may restart.
-func (c *controller) users(e store.Event, s *store.Snapshot) []reconcile.Key {
-	var keys []reconcile.Key
-	changed := e.Key()
-	for r := range s.Scan(c.resource, changed.Namespace, api.Key{}) {
-		o, err := store.Decode[api.Object](s, r)
-		if err == nil && selectionOf(o, c.template(o)).mayInclude(changed) {
-			keys = append(keys, reconcile.KeyOf(r))
-		}
+// inNamespace returns all workloads in the namespace of a changed object. It decodes none of them, because it runs for every change
+// while all namespaces wait, whereas the queue merges repeated keys.
+func (c *controller) inNamespace(e store.Event, s *store.Snapshot) (keys []reconcile.Key) {
+	for r := range s.Scan(c.resource, e.Key().Namespace, api.Key{}) {
+		keys = append(keys, reconcile.KeyOf(r))
 	}
 	return keys
 }

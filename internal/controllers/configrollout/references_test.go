@@ -38,8 +38,11 @@ func TestReferencesDoNotMultiplyTheDecoding(t *testing.T) {
 	}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	sel.sources(st.Mem().Snapshot())
+	sources := sel.sources(st.Mem().Snapshot())
 	runtime.ReadMemStats(&after)
+	if len(sources) != 1 {
+		t.Errorf("got %d sources, want 1", len(sources))
+	}
 	if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib > 20 {
 		t.Errorf("1,000 references to one ConfigMap take %d MiB of allocations, want at most 20", mib)
 	}

@@ -59,15 +59,6 @@ func (sel selection) ofKind(resource, name string) string {
 	return sel.annotations[strings.TrimSuffix(resource, "s")+"."+reloader+name]
 }
 
-// mayInclude reports whether the change of an object may change the result of sources, or their contents.
-func (sel selection) mayInclude(changed api.Key) bool {
-	if !sel.enabled() {
-		return false
-	}
-	isChanged := func(r podspec.ConfigSource) bool { return r.Resource == changed.Resource && r.Name == changed.Name }
-	return slices.ContainsFunc(podspec.ConfigSources(sel.pod), isChanged) || matcher(sel.ofKind(changed.Resource, "reload"))(changed.Name)
-}
-
 // sources returns the selected objects, sorted.
 func (sel selection) sources(s *store.Snapshot) []podspec.ConfigSource {
 	if sel.all {
