@@ -562,7 +562,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "system:
 	for range 100 {
 		_ = put(size, []metav1.ManagedFieldsEntry{entry("m", strings.Repeat("k", 5200))}, false) // a refusal is as good
 	}
-	if _, err := c.create("configmaps", "demo", second); err == nil {
-		t.Errorf("a quota of 1600 KiB admits objects of %d and 700 KiB", size>>10)
+	if _, err := c.create("configmaps", "demo", second); err == nil || !strings.Contains(err.Error(), "object-memory") {
+		t.Errorf("objects of %d and 700 KiB under a quota of 1600 KiB: got %v, want the quota's refusal", size>>10, err)
 	}
 }

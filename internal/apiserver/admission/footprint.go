@@ -26,8 +26,11 @@ func excessMemory(obj api.Object) int64 {
 		return 0
 	}
 	bytes := footprint(reflect.ValueOf(obj)) - len(obj.GetResourceVersion()) // only stored objects have a version
-	// After admission, the server may put back managers whose encoding is shorter. That must never raise the usage.
-	bytes += encodedSize(obj.GetManagedFields()) - footprint(reflect.ValueOf(obj.GetManagedFields()))
+	// Field managers count by their encoded size. After admission, the server may restore former managers whose encoding is shorter,
+	// and that must never raise the usage.
+	managers := obj.GetManagedFields()
+	bytes -= footprint(reflect.ValueOf(managers))
+	bytes += encodedSize(managers)
 	if revision, ok := obj.(*appsv1.ControllerRevision); ok { // its readers decode the template too
 		template, _ := rollback.RevisionTemplate(revision) // an unreadable template takes no memory
 		bytes += footprint(reflect.ValueOf(template))

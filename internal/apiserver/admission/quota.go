@@ -247,7 +247,7 @@ func setCounters(s *store.Snapshot, q *corev1.ResourceQuota, total map[string]in
 		return []store.Change{put}
 	}
 	used, err := store.Counters(usage)
-	hasSameNames := maps.EqualFunc(used, total, func(int64, int64) bool { return true })
+	hasSameNames := slices.Equal(slices.Sorted(maps.Keys(used)), slices.Sorted(maps.Keys(total)))
 	if err != nil || usage.UID != string(q.UID) || !hasSameNames {
 		put.If = store.Cond{Revision: usage.Revision}
 		return []store.Change{put}

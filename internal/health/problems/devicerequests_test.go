@@ -32,8 +32,11 @@ func TestRepeatedDeviceClaimsDelayNoSearch(t *testing.T) {
 	snap, observed := brokenCluster(t, objects)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	Find(snap, observed, noon)
+	report := Find(snap, observed, noon)
 	runtime.ReadMemStats(&after)
+	if len(report.Findings) == 0 {
+		t.Error("the pending pods are not reported")
+	}
 	if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib > 100 {
 		t.Errorf("20 pods that each name one claim 50 times take %d MiB of allocations, want at most 100", mib)
 	}

@@ -57,7 +57,7 @@ func (s *certificateSet) manage(spec *gateways.Listener, l *listener, name strin
 	firstWith := func(right hostRight) int {
 		return slices.IndexFunc(out.Routes, func(r *routing.Route) bool { return s.owners.grant(name, r.Source.Namespace, spec) >= right })
 	}
-	i := firstWith(mayResolve) // the source gets the certificate's problems, which a guest could silence
+	i := firstWith(mayResolve) // the source gets the certificate's Events, so the owner goes before a guest
 	if i < 0 {
 		i = firstWith(mayCertify)
 	}
