@@ -223,6 +223,24 @@ func TestRestoreStops(t *testing.T) {
 	})
 }
 
+func TestRestoreBringsNoTenantBackWithoutPodSecurity(t *testing.T) {
+	withShop(t, "created again by hand", rollback.Deployments, func(w *shopCluster) {
+		enforce := func(n *corev1.Namespace) { n.Labels["pod-security.kubernetes.io/enforce"] = "baseline" }
+		change(w.cluster, "namespaces", "", "shop", enforce)
+		w.backups.BackUp(w.t, "shop", "a", "b")
+		const point = "00000004" // the first of these backups
+		w.loseNamespace()
+		w.make(&corev1.Namespace{}, "{metadata: {name: shop}}")
+		w.run(2 * time.Second)
+		w.restore(point).ends(w.run, "wherry label namespace shop pod-security.kubernetes.io/enforce=baseline")
+		w.wantNoObjects()
+		change(w.cluster, "namespaces", "", "shop", enforce)
+		w.migrates = true
+		w.restore(point).ends(w.run, "")
+		w.wantRunning("2")
+	})
+}
+
 func TestRestoreSuspendsMigration(t *testing.T) {
 	withShop(t, "a Job of the replaced version", rollback.Deployments, func(w *shopCluster) {
 		call := w.stalled()

@@ -90,6 +90,7 @@ func readObjects(ctx context.Context, p *planner, query backupcatalog.NamespaceQ
 		p.ops.Warn("%s are left out: install their CustomResourceDefinition, and run `wherry -n %s restore`", resource, p.Namespace)
 	}
 	p.plan.Source = restorerecord.Source{Backup: found.ID, Time: found.Time}
+	p.savedNamespace = found.Objects[0]
 	if uid := found.Objects[0].GetUID(); uid != p.History.Namespace && p.forNamespace() {
 		p.plan.Predecessor = uid
 	}
@@ -142,8 +143,25 @@ func planObjects(ctx context.Context, p *planner) error {
 	slices.Reverse(p.plan.Update)
 	if len(p.plan.Create)+len(p.plan.Returning()) == 0 {
 		p.plan.Source = restorerecord.Source{}
+		return nil
 	}
-	return nil
+	return checkPodSecurity(p)
+}
+
+// checkPodSecurity refuses to bring objects into a namespace that was created again without its level of Pod Security. Workloads
+// whose pods that level has refused would start, and users who return with their rights could become root.
+func checkPodSecurity(p *planner) error {
+	const enforce = "pod-security.kubernetes.io/enforce"
+	present := p.State.Lookup(api.Key{Resource: "namespaces", Name: p.Namespace})
+	if present == nil || p.savedNamespace == nil || present.GetUID() == p.savedNamespace.GetUID() {
+		return nil
+	}
+	former := p.savedNamespace.GetLabels()[enforce]
+	if former == "" || former == "privileged" || present.GetLabels()[enforce] != "" {
+		return nil
+	}
+	return transfers.Refuse(transfers.Missing, "namespace %s was created again without its Pod Security level: run "+
+		"`wherry label namespace %[1]s %s=%s`, or choose another level, and repeat the command", p.Namespace, enforce, former)
 }
 
 // isIncomplete reports whether a controller has created an object anew, without some of its saved fields.

@@ -89,6 +89,8 @@ type planner struct {
 	// saved has the objects that may return. revert means that they are of the point's moment, so existing objects return too.
 	saved  []savedobjects.Object
 	revert bool
+	// savedNamespace is the Namespace in the backup that has these objects, or nil.
+	savedNamespace api.Object
 	// omitted has the missing claims that must not be created.
 	omitted []string
 

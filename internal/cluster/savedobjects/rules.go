@@ -16,20 +16,17 @@ import (
 )
 
 // createdFirst has the kinds that pods and operators need, in order. An operator that came before them would
-// generate new passwords.
+// generate new passwords. Quotas come after the data and their configuration, so that they refuse neither, but before any user's
+// rights and any pod.
 var createdFirst = []string{
 	"Namespace", "LimitRange", "NetworkPolicy", "ServiceAccount", "Secret", "ConfigMap", "PersistentVolumeClaim",
-	"Role", "RoleBinding", "Service",
+	"Service", "ResourceQuota", "Role", "RoleBinding",
 }
 
-// rank returns the position of a kind in the order of creation. Quotas come last, so that they refuse
-// nothing.
+// rank returns the position of a kind in the order of creation.
 func rank(kind string) int {
 	if i := slices.Index(createdFirst, kind); i >= 0 {
 		return i
-	}
-	if kind == "ResourceQuota" {
-		return len(createdFirst) + 1
 	}
 	return len(createdFirst)
 }
