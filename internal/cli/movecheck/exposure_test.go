@@ -114,6 +114,10 @@ func TestFilterServerIsNoAuthentication(t *testing.T) {
 }
 
 func TestConditionsOfIstioAndCilium(t *testing.T) {
+	const fromLAN = "{from: [{source: {remoteIpBlocks: [10.1.0.0/16]}}]}"
+	withHosts := func(hosts, rules string) string {
+		return strings.Replace(istio("rules: ["+rules+"]"), "hostnames: [a.test]", "hostnames: ["+hosts+"]", 1)
+	}
 	istioRoute := func(rule string) string {
 		return manifest("networking.istio.io/v1/VirtualService", "a",
 			"hosts: [a.test], http: [{"+rule+"}, {route: [{destination: {host: app}}]}]")
@@ -127,6 +131,12 @@ func TestConditionsOfIstioAndCilium(t *testing.T) {
 	expectFindings(t, []findingCase{
 		{"a closed path", istioRoute("match: [{uri: {prefix: /admin}}], directResponse: {status: 403}"), Open, "a restriction"},
 		{"a secret header", istioRoute("match: [{headers: {key: {exact: a}}}]"), Open, "a restriction"},
+		{"one host is public", withHosts("a.test, b.test", "{to: [{operation: {hosts: [a.test]}}]}, "+fromLAN), Open, "an allow list"},
+		{"one host of a wildcard is public", withHosts("'*.test'", "{to: [{operation: {hosts: [a.test]}}]}"), Open, "a restriction"},
+		{"both hosts are public, so no route has the policy",
+			withHosts("a.test, b.test", "{to: [{operation: {hosts: ['*.test']}}]}, "+fromLAN), Open, "routes or pods that were not found"},
+		{"a network and a principal", annotate(istio("rules: [{from: [{source: {ipBlocks: [10.1.0.0/16], principals: [x]}}]}]"),
+			"APP", withList), Open, "a restriction"},
 		{"a start page", istioRoute("match: [{uri: {exact: /}}], redirect: {uri: /home}"), Open, ""},
 		{"two lists that must both hold", annotate(istio("action: DENY, rules: ["+outside("10.1.0.0/16, 10.2.0.0/16")+", "+
 			outside("10.1.0.0/16")+"]"), "APP", nginx+"allowlist-source-range: '10.1.0.0/16,10.2.0.0/16'"), Open, "range: 10.1.0.0/16"},

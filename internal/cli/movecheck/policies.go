@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"path"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -170,10 +171,31 @@ func asksMoreThanAddress(rule any) bool {
 }
 
 // istioGuards reads the rules of an AuthorizationPolicy that may apply to a route's hosts.
-func istioGuards(o *object, r *route) []guard {
+func istioGuards(o *object, r *route) (list []guard) {
+	hosts := r.hosts
+	if len(hosts) == 0 {
+		hosts = []string{"*"}
+	}
+	for _, host := range hosts {
+		for _, g := range istioGuardsOf(o, host) {
+			if !slices.ContainsFunc(list, func(other guard) bool { return reflect.DeepEqual(g, other) }) {
+				list = append(list, g)
+			}
+		}
+	}
+	return list
+}
+
+// istioGuardsOf returns what an AuthorizationPolicy demands for one host. A public host says nothing about the route's other hosts.
+func istioGuardsOf(o *object, host string) []guard {
 	source := o.String()
-	rules := slices.DeleteFunc(at(o.spec(), "rules"), func(rule any) bool { return !istioRuleApplies(rule, r) })
+	rules := slices.DeleteFunc(at(o.spec(), "rules"), func(rule any) bool { return !istioRuleApplies(rule, host) })
 	switch action := cmp.Or(text(o.spec(), "action"), "ALLOW"); {
+	case action == "ALLOW" && strings.HasPrefix(host, "*") && slices.ContainsFunc(rules, namesHosts):
+		if slices.ContainsFunc(rules, func(rule any) bool { return isUnconditional(rule) && !namesHosts(rule) }) {
+			return nil
+		}
+		return []guard{{kind: unknown, source: source}} // the wildcard's hosts differ
 	case action == "ALLOW":
 		return istioAllowGuards(source, rules)
 	case action == "AUDIT", len(rules) == 0:
@@ -197,20 +219,26 @@ func istioAllowGuards(source string, rules []any) []guard {
 	if namesPrincipals(rules) {
 		list = append(list, guard{kind: login, source: source})
 	}
-	if len(list) == 0 || slices.ContainsFunc(rules, narrowsItsNetworks) {
+	if len(list) == 0 || slices.ContainsFunc(rules, hasSeveralConditions) {
 		list = append(list, guard{kind: unknown, source: source})
 	}
 	return list
 }
 
-// narrowsItsNetworks reports whether a rule that admits some networks has further conditions, which an allow list would lose.
-func narrowsItsNetworks(rule any) bool {
-	if !has(rule, "from.source.ipBlocks", "from.source.remoteIpBlocks") {
-		return false
+// hasSeveralConditions reports whether a rule admits only requests that meet more than one condition besides their host. A list of
+// networks or authentication would replace only one of them.
+func hasSeveralConditions(rule any) bool {
+	others := len(at(rule, "when"))
+	if has(rule, "to.operation.paths", "to.operation.notPaths", "to.operation.methods", "to.operation.notMethods") {
+		others++
 	}
-	hasBoth := has(rule, "from.source.ipBlocks") && has(rule, "from.source.remoteIpBlocks")
-	return hasBoth || has(rule, "when", "to.operation.paths", "to.operation.notPaths", "to.operation.methods", "to.operation.notMethods")
+	return others > 1 || slices.ContainsFunc(at(rule, "from.source"), func(from any) bool {
+		fields, _ := from.(map[string]any)
+		return len(fields)+others > 1
+	})
 }
+
+func namesHosts(rule any) bool { return has(rule, "to.operation.hosts", "to.operation.notHosts") }
 
 func istioDenyGuards(source string, rule any) (list []guard) {
 	for _, from := range at(rule, "from.source") { // each refuses on its own
@@ -235,8 +263,9 @@ func isUnconditional(rule any) bool {
 	return onlyHosts && !has(rule, "from", "when")
 }
 
-func istioRuleApplies(rule any, r *route) bool {
-	matches := func(patterns []string, host string) bool {
+// istioRuleApplies reports whether a rule may apply to a host. A wildcard stands for unknown hosts.
+func istioRuleApplies(rule any, host string) bool {
+	matches := func(patterns []string) bool {
 		return slices.ContainsFunc(patterns, func(pattern string) bool {
 			pattern, _, _ = strings.Cut(strings.ToLower(pattern), ":")
 			ok, err := path.Match(pattern, strings.ToLower(host))
@@ -245,12 +274,10 @@ func istioRuleApplies(rule any, r *route) bool {
 	}
 	for _, operation := range at(rule, "to.operation") {
 		hosts := texts(operation, "hosts")
-		for _, host := range r.hosts {
-			included := len(hosts) == 0 || strings.HasPrefix(host, "*") || matches(hosts, host)
-			if included && !matches(texts(operation, "notHosts"), host) {
-				return true
-			}
+		included := len(hosts) == 0 || strings.HasPrefix(host, "*") || matches(hosts)
+		if included && !matches(texts(operation, "notHosts")) {
+			return true
 		}
 	}
-	return len(r.hosts) == 0 || !has(rule, "to.operation")
+	return !has(rule, "to.operation")
 }
