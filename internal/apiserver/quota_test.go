@@ -566,3 +566,23 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "system:
 		t.Errorf("objects of %d and 700 KiB under a quota of 1600 KiB: got %v, want the quota's refusal", size>>10, err)
 	}
 }
+
+func TestRelabeledEventNeedsRoom(t *testing.T) {
+	c := local(t)
+	c.must(c.create("resourcequotas", "demo", `{metadata: {name: q}, spec: {hard: {count/pods: 20}}}`))
+	event := func(i int, component string) *corev1.Event {
+		e := &corev1.Event{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: fmt.Sprint("e", i)}}
+		e.InvolvedObject.Namespace = "demo"
+		e.Source.Component = component
+		return e
+	}
+	for i := range 300 { // more than the 8 MiB of clients
+		e := event(i, "job-controller")
+		e.Message = strings.Repeat("x", 32<<10)
+		wants(t, c.api.As(admin).PutEvents(t.Context(), []*corev1.Event{e}), nil, "")
+	}
+	c.must(c.update("events", event(0, "job-controller"), ""))
+	if _, err := c.update("events", event(1, "kubelet"), ""); err == nil || !strings.Contains(err.Error(), "MiB of Events") {
+		t.Errorf("got %v, want a refusal for lack of room", err)
+	}
+}

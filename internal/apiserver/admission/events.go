@@ -32,7 +32,9 @@ func admitEvent(r *Request, e *corev1.Event) error {
 		return apierr.Forbidden(eventsObject, e.Name, fmt.Errorf(
 			"an Event in a namespace with a ResourceQuota may take %d KiB of memory: shorten its message or its metadata", freeMemory>>10))
 	}
-	if old, isUpdate := r.Old.(*corev1.Event); isUpdate && sizeWithoutVersion(e) <= sizeWithoutVersion(old) {
+	old, isUpdate := r.Old.(*corev1.Event)
+	staysWithItsWriter := isUpdate && e.Source == old.Source && e.ReportingController == old.ReportingController && e.Type == old.Type
+	if staysWithItsWriter && sizeWithoutVersion(e) <= sizeWithoutVersion(old) {
 		return nil
 	}
 	return CheckRoomForEvents(r.Snapshot, e.Namespace, EventWriter{User: r.User, Node: r.Node}, IsAlarm(e.Type, e.Source.Component))
