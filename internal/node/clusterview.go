@@ -55,6 +55,11 @@ func (c clusterView) PersistentVolume(name string) (*corev1.PersistentVolume, bo
 // CheckOwner implements podworker.Cluster.
 func (c clusterView) CheckOwner(v *corev1.PersistentVolume) error { return c.storage.CheckOwner(v) }
 
+// CheckTrashShare implements podworker.Cluster.
+func (c clusterView) CheckTrashShare(v *corev1.PersistentVolume) error {
+	return c.storage.CheckTrashShare(v)
+}
+
 // CheckReplica implements podworker.Cluster.
 func (c clusterView) CheckReplica(v *corev1.PersistentVolume) error {
 	return c.storage.Replicas.Check(v)

@@ -110,7 +110,7 @@ func (c *Config) LocalVolumes() (local.Options, error) {
 	return local.Options{
 		Dir: filepath.Clean(c.VolumeDir), Record: filepath.Join(c.DataDir, "volume-dir.json"), RunDir: c.RunDir,
 		TrashFor: claims.KeepDeleted, TrashSize: size, FreePercent: eviction.MinFreeDisk, MarginPercent: eviction.ClaimMargin,
-		ProtectFor: claims.ProtectFor, Disposable: claims.DescribesDisposable,
+		ProtectFor: claims.ProtectFor, Disposable: claims.DescribesDisposable, Owner: claims.DescribedNamespace,
 		DeviceMapper: true, DRBD: drbd.Module{Timeout: timeout},
 	}, nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"slices"
 	"time"
 
@@ -31,9 +32,9 @@ type VolumeData interface {
 	WriteVolume(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error
 	// DiscardVolume moves data to the trash that belong to no volume of this node.
 	DiscardVolume(ctx context.Context, v *corev1.PersistentVolume) error
-	// DeletedVolumes lists the volumes in the trash, and data without a volume.
+	// DeletedVolumes lists the volumes in the trash, and data without a volume. The list must not be modified.
 	DeletedVolumes() (*corev1.PersistentVolumeList, error)
-	// Copies lists all volumes and snapshots on the disk.
+	// Copies lists all volumes and snapshots on the disk. The list must not be modified.
 	Copies() ([]points.Report, error)
 	// UndeleteVolume restores a volume from the trash.
 	UndeleteVolume(ctx context.Context, name string) error
@@ -150,8 +151,7 @@ func (v Volumes) ListDeletedVolumes(_ *internalv1.ListDeletedVolumesRequest, str
 	if err != nil {
 		return err
 	}
-	dropExcessTemplates(list.Items)
-	for _, deleted := range withinShares(list.Items, describeDeleted) {
+	for _, deleted := range withinShares(withoutExcessTemplates(list.Items), describeDeleted) {
 		volume, err := api.ToAny(&deleted)
 		if err != nil {
 			return err
@@ -179,17 +179,20 @@ func namespaceOf(v *corev1.PersistentVolume) string {
 // control plane refuses the whole list if it is too long.
 const templatesPerNamespace = 4 << 20
 
-// dropExcessTemplates removes the templates beyond each namespace's share, beginning with the oldest volumes. Such a volume can still
-// be restored, but its claim then has no labels and annotations.
-func dropExcessTemplates(deleted []corev1.PersistentVolume) {
+// withoutExcessTemplates returns a list without the templates beyond each namespace's share, beginning with the oldest volumes. Such a
+// volume can still be restored, but its claim then has no labels and annotations.
+func withoutExcessTemplates(deleted []corev1.PersistentVolume) []corev1.PersistentVolume {
+	deleted = slices.Clone(deleted)
 	sizes := map[string]int{}
-	for _, v := range slices.Backward(deleted) {
+	for i, v := range slices.Backward(deleted) {
 		namespace := namespaceOf(&v)
 		sizes[namespace] += len(v.Annotations[claims.TemplateAnnotation])
 		if sizes[namespace] > templatesPerNamespace {
-			delete(v.Annotations, claims.TemplateAnnotation)
+			deleted[i].Annotations = maps.Clone(v.Annotations)
+			delete(deleted[i].Annotations, claims.TemplateAnnotation)
 		}
 	}
+	return deleted
 }
 
 // UndeleteVolume implements internalv1.NodeServer.

@@ -229,6 +229,8 @@ func (f *fakeCluster) PersistentVolume(name string) (*corev1.PersistentVolume, b
 }
 
 // CheckOwner refuses the volume with the name "foreign".
+func (*fakeCluster) CheckTrashShare(*corev1.PersistentVolume) error { return nil }
+
 func (*fakeCluster) CheckOwner(v *corev1.PersistentVolume) error {
 	if v.Name == "foreign" {
 		return errors.New("the node has data of another namespace")

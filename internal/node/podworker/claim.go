@@ -45,6 +45,9 @@ func (t volumeTranslator) claimed(v *corev1.Volume) (volumes.Volume, error) {
 	if err := t.cluster.CheckOwner(pv); err != nil {
 		return volumes.Volume{}, err
 	}
+	if err := t.cluster.CheckTrashShare(pv); err != nil {
+		return volumes.Volume{}, err
+	}
 	if err := t.cluster.CheckReplica(pv); err != nil {
 		return volumes.Volume{}, err
 	}

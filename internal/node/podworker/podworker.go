@@ -146,6 +146,8 @@ type Cluster interface {
 	PersistentVolume(name string) (*corev1.PersistentVolume, bool)
 	// CheckOwner returns an error if the node's data with the name of a volume are not that volume's.
 	CheckOwner(v *corev1.PersistentVolume) error
+	// CheckTrashShare returns an error if a volume is new, and its namespace has deleted too many volumes.
+	CheckTrashShare(v *corev1.PersistentVolume) error
 	// CheckReplica returns why pods may not use the node's replica of a volume now. It returns nil for other volumes.
 	CheckReplica(v *corev1.PersistentVolume) error
 	// Fenced returns the directories of the node that are being restored for a namespace.

@@ -15,7 +15,9 @@ import (
 )
 
 // Copies implements nodeservice.VolumeData. It does not depend on the assignment, which may be older or newer than the caller's state.
-func (d *Data) Copies() ([]points.Report, error) {
+func (d *Data) Copies() ([]points.Report, error) { return d.copies.get(d.readCopies) }
+
+func (d *Data) readCopies() ([]points.Report, error) {
 	live, err := d.local.Images.List()
 	if err != nil {
 		return nil, apierr.Unavailable("%w", err)

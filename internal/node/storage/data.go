@@ -26,6 +26,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumes/local"
 	"github.com/wherry-project/wherry/internal/volumes/sparse"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
 )
 
 // Data reads, writes and discards the data of local volumes, for moves, backups, imports and exports.
@@ -39,6 +40,8 @@ type Data struct {
 
 	statusChanged wake.Signal
 	arrivals      arrivals
+	copies        listing[[]points.Report]
+	deleted       listing[*corev1.PersistentVolumeList]
 }
 
 // ReadVolume returns a context for a backup of a volume, see replicaworker.Set.Read.
@@ -208,6 +211,10 @@ func (d *Data) DiscardVolume(ctx context.Context, v *corev1.PersistentVolume) er
 
 // DeletedVolumes implements nodeservice.VolumeData.
 func (d *Data) DeletedVolumes() (*corev1.PersistentVolumeList, error) {
+	return d.deleted.get(d.readDeleted)
+}
+
+func (d *Data) readDeleted() (*corev1.PersistentVolumeList, error) {
 	trash, err := d.local.Trash.List()
 	if err != nil {
 		return nil, apierr.Unavailable("%w", err)

@@ -42,6 +42,15 @@ func (s *Storage) Unclaimed() (string, error) {
 	return claims.FormatUnclaimed(all), nil
 }
 
+// CheckTrashShare returns an error if the node would have to create a volume for a namespace whose share of the trash is full.
+func (s *Storage) CheckTrashShare(v *corev1.PersistentVolume) error {
+	handle := claims.Handle(v)
+	if handle == "" || v.Spec.ClaimRef == nil || s.cfg.Local.Has(handle) {
+		return nil
+	}
+	return s.cfg.Local.Trash.CheckShare(v.Spec.ClaimRef.Namespace)
+}
+
 func unclaimedData(stored local.Stored) claims.UnclaimedData {
 	v := Described(stored)
 	claim, suffix := points.ClaimOf(v)

@@ -38,6 +38,8 @@ type Options struct {
 	// description. Disposable may be nil.
 	ProtectFor time.Duration
 	Disposable func(about json.RawMessage) bool
+	// Owner returns the namespace in a description. Each namespace has a share of the trash, unless Owner is nil.
+	Owner func(about json.RawMessage) string
 	// FreePercent is the part of the disk that stays free for the node itself, in per cent. Volumes stay MarginPercent
 	// further away, but at most maxMargin, so that the node has room to work.
 	FreePercent, MarginPercent int64

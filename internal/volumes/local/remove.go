@@ -21,6 +21,7 @@ const (
 	Purged         Reason = "an administrator purged it"
 	SpaceForVolume Reason = "another volume needs the space"
 	SpaceForNode   Reason = "the disk is nearly full"
+	TooMany        Reason = "its namespace has too many deleted volumes"
 	TrashOff       Reason = "volume-trash-size is 0"
 	Erased         Reason = "an administrator erased the node's volumes"
 	// SnapshotDeleted is the only reason besides Erased for which a snapshot is removed.

@@ -166,8 +166,7 @@ func (s *Space) makeRoom(need int64) error {
 	// The messages omit the free space: each new figure would be a new Event.
 	switch room := free + SizeOf(trash) + inMargin; {
 	case room >= need:
-		worthless := filter.Slice(trash, s.isWorthless)
-		return s.purgeFor(slices.Concat(worthless, slices.DeleteFunc(trash, s.isWorthless)), need-free, SpaceForVolume)
+		return s.purgeFor(s.worthlessFirst(trash), need-free, SpaceForVolume)
 	case room+held >= need:
 		return fmt.Errorf("the volume needs %d more bytes in %s, but %s: %w", need, s.files.root, messages.SpaceProtected(), unix.ENOSPC)
 	default:

@@ -140,7 +140,7 @@ func (t *Trash) Oversized() (int64, bool) {
 	return SizeOf(trash), err == nil && SizeOf(trash) > t.o.TrashSize
 }
 
-// Sweep purges volumes from the trash if they have expired.
+// Sweep purges volumes from the trash if they have expired, or exceed their owner's share.
 func (t *Trash) Sweep(now time.Time) error {
 	if err := t.directory.ready(); err != nil {
 		return err
@@ -150,7 +150,10 @@ func (t *Trash) Sweep(now time.Time) error {
 	if err != nil || len(trash) == 0 {
 		return err
 	}
-	return t.expire(trash, now)
+	if err := t.expire(trash, now); err != nil || bytesOfEntries(trash) <= maxOwnerBytes {
+		return err
+	}
+	return t.purgeExcessLocked(now)
 }
 
 func (t *Trash) expire(trash []Stored, now time.Time) error {

@@ -185,3 +185,12 @@ func DescribesDisposable(description json.RawMessage) bool {
 	var about metav1.PartialObjectMetadata
 	return json.Unmarshal(description, &about) == nil && metav1.HasAnnotation(about.ObjectMeta, Disposable)
 }
+
+// DescribedNamespace returns the namespace of the claim in a Description, as JSON, or "".
+func DescribedNamespace(description json.RawMessage) string {
+	var about corev1.PersistentVolume
+	if json.Unmarshal(description, &about) != nil || about.Spec.ClaimRef == nil {
+		return ""
+	}
+	return about.Spec.ClaimRef.Namespace
+}
