@@ -86,7 +86,7 @@ type reach struct {
 	exempt  *routing.Source // see checkGateways
 	cluster []netip.Prefix
 	service []netip.Addr
-	// anonymous means that a connection to any other address than those of service gets dscp.Anonymous.
+	// anonymous means that a connection to an address outside cluster gets dscp.Anonymous.
 	anonymous bool
 }
 
@@ -98,7 +98,8 @@ func (r reach) control(network, address string, socket syscall.RawConn) error {
 	if err := cmp.Or(r.check(address), checkDestination(address)); err != nil {
 		return err
 	}
-	if !r.anonymous || slices.Contains(r.service, parseAddress(address)) {
+	// check admits only the Service within the cluster's networks. Its other addresses may be a node's, with the ports of all namespaces.
+	if !r.anonymous || contains(r.cluster, parseAddress(address)) {
 		return nil
 	}
 	return dscp.MarkAnonymous(network, socket)

@@ -57,8 +57,11 @@ func TestAuthURLIsAnonymousExceptAtItsService(t *testing.T) {
 		reaches <- ctx.Value(reachKey{}).(reach)
 		return nil, net.ErrClosed
 	}
-	auth := &routing.ExternalAuth{URL: "http://sso.test", Addresses: []netip.Addr{netip.MustParseAddr("10.96.0.9")}}
-	b.apply(&routing.Route{Target: b.echo("web"), ExternalAuth: auth})
+	const atNode = "192.0.2.7:31000" // a headless Service has the node's address if its pods are on the host's network
+	auth := &routing.ExternalAuth{URL: "http://sso.test", Addresses: []netip.Addr{parseAddress("10.96.0.9:80"), parseAddress(atNode)}}
+	cfg := b.config(&routing.Route{Target: b.echo("web"), ExternalAuth: auth})
+	cfg.Options.ClusterNetworks = networks("10.96.0.0/12")
+	b.Apply(cfg)
 	equal(t, "without a server", b.get("http://a.test/").result(), "500")
 	allowed := <-reaches
 	const marked = dscp.Anonymous << 2
@@ -68,6 +71,7 @@ func TestAuthURLIsAnonymousExceptAtItsService(t *testing.T) {
 	}{
 		{"tcp4", "10.96.0.9:80", unix.AF_INET, unix.IPPROTO_IP, unix.IP_TOS, 0},
 		{"tcp4", "192.0.2.1:31000", unix.AF_INET, unix.IPPROTO_IP, unix.IP_TOS, marked},
+		{"tcp4", atNode, unix.AF_INET, unix.IPPROTO_IP, unix.IP_TOS, marked},
 		{"tcp6", "[2001:db8::1]:31000", unix.AF_INET6, unix.IPPROTO_IPV6, unix.IPV6_TCLASS, marked},
 	} {
 		fd, err := unix.Socket(tt.family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0) // it is never connected
