@@ -57,6 +57,6 @@ func planLostClaim(ctx context.Context, p *planner, step *restorerecord.Step, lo
 	for _, name := range lost.Absent {
 		p.future.planned[api.Key{Resource: "nodes", Name: name}] = &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}}
 	}
-	step.Target.Node, err = p.ops.Place(ctx, step.Claim, "", lost.Node, transfers.DemandOf(pv))
+	step.Target.Node, err = p.ops.Place(ctx, claim, "", lost.Node, transfers.DemandOf(pv))
 	return err
 }

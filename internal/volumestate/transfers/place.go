@@ -21,6 +21,8 @@ type Demand struct {
 	Undeletes string
 	// Pods must be able to run on the node.
 	Pods []*corev1.Pod
+	// Topologies are the allowedTopologies of the claim's class. Like a taint, they do not apply to a node that a person names.
+	Topologies []corev1.TopologySelectorTerm
 }
 
 // DemandOf returns the demand of an existing volume.
@@ -53,7 +55,7 @@ func (d Demand) Check(n *corev1.Node, used int64) error {
 // cordoned node. used is the result of claims.LocalUsage.
 func (d Demand) Choose(nodes []*corev1.Node, used map[string]int64, preferred ...string) (string, error) {
 	suitable := slices.DeleteFunc(slices.Clone(nodes), func(n *corev1.Node) bool {
-		return n.Spec.Unschedulable || d.Check(n, used[n.Name]) != nil
+		return n.Spec.Unschedulable || !claims.InTopology(d.Topologies, n) || d.Check(n, used[n.Name]) != nil
 	})
 	for _, name := range preferred {
 		if slices.ContainsFunc(suitable, func(n *corev1.Node) bool { return n.Name == name }) {
@@ -84,6 +86,9 @@ func (d Demand) errNoNode() error {
 	switch {
 	case len(d.Pods) > 0:
 		return Refuse(NoRoom, "no node that suits pod %s has %s free for volumes", d.Pods[0].Name, size)
+	case len(d.Topologies) > 0:
+		return Refuse(NoRoom, "no node in the allowedTopologies of the claim's class is ready, untainted and able to hold %s: "+
+			"label a node as the class demands", size)
 	case d.Replicated:
 		return Refuse(NoRoom, "no node that is ready and untainted has %s free and can hold replicated volumes: "+
 			"`wherry doctor` on a node says what that node lacks", size)
@@ -125,14 +130,20 @@ func (c *Client) CheckNode(ctx context.Context, name string, need Demand) error 
 
 // Place returns the node for a new volume of a claim: given if it is set, else the node of the other claims of the same pods, else
 // preferred, else the node with the most free space. If no node suits the whole pod, the data still get a node, with a warning.
-func (c *Client) Place(ctx context.Context, claim, given, preferred string, need Demand) (string, error) {
+func (c *Client) Place(ctx context.Context, pvc *corev1.PersistentVolumeClaim, given, preferred string, need Demand) (string, error) {
 	if given != "" {
 		return given, c.CheckNode(ctx, given, need)
 	}
+	class, err := c.ClassOf(ctx, pvc)
+	if err != nil {
+		return "", err
+	}
+	need.Topologies = class.AllowedTopologies
 	nodes, used, err := c.room(ctx)
 	if err != nil {
 		return "", err
 	}
+	claim := pvc.Name
 	total, homes, err := c.demandOfPods(ctx, claim, need)
 	if err != nil {
 		return "", err

@@ -146,7 +146,7 @@ func (c *Client) newVolume(
 		Replicated: claims.Replicates(class) || metav1.HasAnnotation(claim.ObjectMeta, claims.WasReplicated),
 	}
 	delete(claim.Annotations, claims.WasReplicated) // the claim of a backup has it
-	node, err := c.Place(ctx, claim.Name, given, preferred, need)
+	node, err := c.Place(ctx, claim, given, preferred, need)
 	if err != nil {
 		return Target{}, err
 	}
@@ -170,7 +170,7 @@ func (c *Client) existingVolume(
 	case err != nil:
 		return t, err
 	case lost:
-		t.Node, err = c.Place(ctx, claim.Name, given, preferred, DemandOf(pv))
+		t.Node, err = c.Place(ctx, claim, given, preferred, DemandOf(pv))
 		return t, err
 	case claims.MovingFrom(pv) != "":
 		return t, Refuse(Busy, "claim %s is being moved: wait for the end of the move", claim.Name)
