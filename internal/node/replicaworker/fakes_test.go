@@ -62,6 +62,8 @@ func (m *host) RemoveSandbox(ctx context.Context, _ string) error {
 
 func (*host) CheckOwner(*corev1.PersistentVolume) error { return nil }
 
+func (*host) CheckTrashShare(*corev1.PersistentVolume) error { return nil }
+
 func (*host) ReplicaChanged(string) {}
 
 func (m *host) TrashData(*corev1.PersistentVolume) error {

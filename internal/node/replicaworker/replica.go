@@ -155,6 +155,9 @@ func (l *localReplica) preparePrimary(ctx context.Context, in input, lock *os.Fi
 	case missing && hadData: // an empty image would overwrite the secondary
 		return errNoImage
 	case missing:
+		if err := cfg.Storage.CheckTrashShare(in.volume); err != nil {
+			return err
+		}
 		defer cfg.Storage.ReplicaChanged(l.name)
 		return cfg.Disk.CreatePlain(ctx, l.handle, in.volume.Spec.Capacity.Storage().Value())
 	case r.InSync:

@@ -53,6 +53,8 @@ type Sandboxes interface {
 type Storage interface {
 	// CheckOwner returns an error if the node's data under the volume's handle are not the volume's.
 	CheckOwner(v *corev1.PersistentVolume) error
+	// CheckTrashShare returns an error if the volume is new, and its namespace has deleted too many volumes.
+	CheckTrashShare(v *corev1.PersistentVolume) error
 	// TrashData moves these data to the trash.
 	TrashData(v *corev1.PersistentVolume) error
 	// ReplicaChanged is called without a lock when the result of Check or Size may have changed.

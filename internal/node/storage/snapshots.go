@@ -87,6 +87,9 @@ func (s *Snapshots) takeSnapshot(ctx context.Context, r volumedata.SnapshotReque
 	if err := s.guard.checkOwner(v); err != nil {
 		return err
 	}
+	if err := s.guard.checkTrashShare(v); err != nil { // an editor can cause a revert, which adds to the trash
+		return dataError(v.Name, err)
+	}
 	about := claims.Description(v)
 	about.Name = v.Name
 	request := local.SnapshotRequest{

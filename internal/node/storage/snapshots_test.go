@@ -35,7 +35,8 @@ type snapshotBed struct {
 
 func newSnapshotBed(t *testing.T) *snapshotBed {
 	b := &snapshotBed{T: t, around: &surroundings{}, dir: t.TempDir()}
-	own, err := local.Open(local.Options{Dir: b.dir, TrashFor: time.Hour, TrashSize: 1, ProtectFor: time.Hour})
+	own, err := local.Open(local.Options{Dir: b.dir, TrashFor: time.Hour, TrashSize: 1, ProtectFor: time.Hour,
+		Owner: claims.DescribedNamespace})
 	b.no(err)
 	b.s = New(Config{
 		Node: "n1", Volumes: b.around, Local: own, Link: b.around, Events: b.around,

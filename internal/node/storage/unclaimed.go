@@ -44,11 +44,17 @@ func (s *Storage) Unclaimed() (string, error) {
 
 // CheckTrashShare returns an error if the node would have to create a volume for a namespace whose share of the trash is full.
 func (s *Storage) CheckTrashShare(v *corev1.PersistentVolume) error {
-	handle := claims.Handle(v)
-	if handle == "" || v.Spec.ClaimRef == nil || s.cfg.Local.Has(handle) {
+	if handle := claims.Handle(v); handle == "" || s.cfg.Local.Has(handle) {
 		return nil
 	}
-	return s.cfg.Local.Trash.CheckShare(v.Spec.ClaimRef.Namespace)
+	return s.guard.checkTrashShare(v)
+}
+
+func (g *guard) checkTrashShare(v *corev1.PersistentVolume) error {
+	if v.Spec.ClaimRef == nil {
+		return nil
+	}
+	return g.local.Trash.CheckShare(v.Spec.ClaimRef.Namespace)
 }
 
 func unclaimedData(stored local.Stored) claims.UnclaimedData {

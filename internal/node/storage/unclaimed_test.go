@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -8,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
+	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -32,5 +34,22 @@ func TestDeletedDataAreReportedWithTheirOwnSize(t *testing.T) {
 	b.no(err)
 	if got := list.Items[0].Spec.Capacity.Storage().Value(); got != int64(len("old")) {
 		t.Errorf("a volume that never got its 4Mi is listed with %d bytes, want the size of its image", got)
+	}
+}
+
+func TestFullShareOfTheTrashAdmitsNothingThatCanAddToIt(t *testing.T) {
+	b := newSnapshotBed(t)
+	deleted := b.addVolume("home", "deleted", "4Mi")
+	b.write(deleted, "data")
+	deleted.Annotations[claims.TemplateAnnotation] = strings.Repeat("x", 4<<20)
+	b.no(b.s.cfg.Local.Trash.Delete(deleted.Name, claims.Description(deleted)))
+
+	b.no(b.s.CheckTrashShare(b.volume))
+	b.no(b.s.CheckTrashShare(b.addVolume("other", "foreign", "4Mi")))
+	_, snapshotErr := b.s.Snapshots.TakeSnapshot(t.Context(), volumedata.SnapshotRequest{Handle: "s", Volume: b.volume})
+	for what, err := range map[string]error{"snapshot": snapshotErr, "volume": b.s.CheckTrashShare(b.addVolume("home", "new", "4Mi"))} {
+		if err == nil || !strings.Contains(err.Error(), "too many volumes") {
+			t.Errorf("a new %s: got %v, want a refusal", what, err)
+		}
 	}
 }

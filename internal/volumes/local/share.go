@@ -25,8 +25,8 @@ func bytesOfEntries(list []Stored) (bytes int) {
 	return bytes
 }
 
-// CheckShare returns an error while protected volumes fill an owner's share of the trash. The owner must then get no new volume,
-// because Sweep cannot make room for it.
+// CheckShare returns an error while protected volumes fill an owner's share of the trash. The owner must then get nothing
+// that can add to the trash, because Sweep cannot make room.
 func (t *Trash) CheckShare(owner string) error {
 	if t.o.Owner == nil {
 		return nil
