@@ -29,7 +29,8 @@ func TestLyingNode(t *testing.T) {
 	for _, lie := range lyingnode.All() {
 		forged := lie.Node(node("a-liar"), node("beside"))
 		forged.Annotations[level.Annotation] = "99999"
-		must(root.UpdateStatus(t.Context(), forged))
+		forged.ResourceVersion = must(root.UpdateStatus(t.Context(), forged.DeepCopy())).GetResourceVersion()
+		must(root.Update(t.Context(), forged)) // UpdateStatus ignores annotations
 		revoked := must(cluster.NodesBeside(b.snapshot(), raftstore.Member{ID: "c1-0", Address: "192.0.2.1:7443"}))
 		revoked = slices.DeleteFunc(revoked, func(n cluster.LocalNode) bool { return n.Name == "a-liar" })
 		if len(revoked) != 1 || revoked[0].Name != "beside" {

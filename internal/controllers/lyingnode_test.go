@@ -50,7 +50,7 @@ func TestLyingNode(t *testing.T) {
 		}
 		want := honest()
 		for _, lie := range lyingnode.All() {
-			must(liar.UpdateStatus(t.Context(), lie.Node(node("liar"), node("n1"))))
+			must(0, liar.ReportNode(t.Context(), lie.Node(node("liar"), node("n1"))))
 			pass(time.Second)
 			for _, p := range list[*corev1.Pod](c, "pods", "") {
 				if p.Spec.NodeName == "liar" {
@@ -78,7 +78,7 @@ func TestLyingNodeLosesNoSnapshot(t *testing.T) {
 		node := func(name string) *corev1.Node { return must(get[*corev1.Node](w.cluster, "nodes", "", name)) }
 		pass(time.Second)
 		for _, lie := range lyingnode.All() {
-			must(liar.UpdateStatus(t.Context(), lie.Node(node("liar"), node("n1"))))
+			must(0, liar.ReportNode(t.Context(), lie.Node(node("liar"), node("n1"))))
 			pass(time.Second)
 			w.wantReady("first")
 		}
@@ -92,7 +92,7 @@ func TestLyingNodeStopsNoRollback(t *testing.T) {
 				node := func(name string) *corev1.Node { return must(get[*corev1.Node](w.cluster, "nodes", "", name)) }
 				liar := w.register("liar")
 				w.begin("bad:2")
-				w.unseen(func() { must(liar.UpdateStatus(w.t.Context(), lie.Node(node("liar"), node("n1")))) })
+				w.unseen(func() { must(0, liar.ReportNode(w.t.Context(), lie.Node(node("liar"), node("n1")))) })
 				w.run(pastDeadline)
 				w.want("good:1", rollback.RolledBack, "v1")
 			})

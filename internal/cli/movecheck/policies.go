@@ -248,7 +248,7 @@ func istioDenyGuards(source string, rule any) (list []guard) {
 	if namesPrincipals(rule) {
 		list = append(list, guard{kind: login, source: source})
 	}
-	if len(list) == 0 {
+	if len(list) == 0 || has(rule, "from.source.principals", "from.source.notPrincipals", "from.source.notNamespaces") {
 		list = append(list, guard{kind: unknown, source: source})
 	}
 	return list

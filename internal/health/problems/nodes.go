@@ -79,7 +79,7 @@ func downNode(s *search, n *corev1.Node) *Finding {
 			Key:      nodeKey(n.Name),
 			Reason:   "NodeNotReady",
 			Since:    since,
-			Cause:    "it is not ready: " + ready.Message,
+			Cause:    "it is not ready: " + nodeWords(ready),
 			Advice:   "Read its log",
 			Remedy:   remedy.On(n.Name, readNodedLog),
 			Critical: true,
@@ -122,6 +122,9 @@ func checkNodeConditions(s *search, n *corev1.Node) {
 // pressureHold begins the advice for the conditions that outlast their cause.
 const pressureHold = "The node reports this until five minutes (pressure-hold) after the shortage. "
 
+// nodeWords returns a condition's message without backticks, because a node's words must not look like Wherry's remedy.
+func nodeWords(c corev1.NodeCondition) string { return strings.ReplaceAll(c.Message, "`", `"`) }
+
 // conditionFinding returns nil unless a condition of a node means trouble.
 func conditionFinding(node string, c corev1.NodeCondition) *Finding {
 	f := &Finding{Key: nodeKey(node), Reason: string(c.Type), Since: c.LastTransitionTime.Time}
@@ -130,13 +133,13 @@ func conditionFinding(node string, c corev1.NodeCondition) *Finding {
 		return nil
 	case c.Type == assignment.DiskUnwritable:
 		f.Aspect = aspectDisk
-		f.Cause = "it cannot write to its disk: " + c.Message
+		f.Cause = "it cannot write to its disk: " + nodeWords(c)
 		f.Advice = "Free some space if the disk is full, or reboot if it has errors"
 		f.Remedy = remedy.On(node, "sudo dmesg --level=err").Then(remedy.On(node, "df -h")) // df fails if a disk does
 		f.Critical = true
 	case c.Type == corev1.NodeDiskPressure:
 		f.Aspect = aspectDisk
-		f.Cause = "its disk is nearly full, so it gets no new pods: " + c.Message
+		f.Cause = "its disk is nearly full, so it gets no new pods: " + nodeWords(c)
 		f.Advice = pressureHold + "Find out what fills it"
 		f.Remedy = remedy.On(node, listLargeDirectories)
 	case c.Type == assignment.VolumeDirProblem && c.Reason == assignment.VolumeDirMissing:
@@ -149,28 +152,28 @@ func conditionFinding(node string, c corev1.NodeCondition) *Finding {
 	case c.Type == assignment.VolumeDirProblem && c.Reason == assignment.VolumeDirFull:
 		f.Aspect = aspectSpace
 		f.Reason = c.Reason
-		f.Cause = "its claims cannot grow, and it gets no new claims: " + c.Message
+		f.Cause = "its claims cannot grow, and it gets no new claims: " + nodeWords(c)
 		f.Advice = "Remove other files from that disk, or move or delete one of these claims"
 		f.Remedy = remedy.Local("wherry volume list -A")
 	case c.Type == corev1.NodeMemoryPressure:
 		f.Aspect = aspectMemory
-		f.Cause = "it is short of memory, and may evict pods: " + c.Message
+		f.Cause = "it is short of memory, and may evict pods: " + nodeWords(c)
 		f.Advice = pressureHold + "Limit or move the largest pods"
 		f.Remedy = remedy.Local("wherry top pods -A --sort-by=memory")
 	case c.Type == corev1.NodePIDPressure:
 		f.Aspect = aspectProcesses
-		f.Cause = "it is short of process IDs: " + c.Message
+		f.Cause = "it is short of process IDs: " + nodeWords(c)
 		f.Advice = pressureHold + "Find the pod with the most processes"
 		f.Remedy = remedy.On(node, "systemd-cgtop -t -n 1")
 	case c.Type == assignment.NodeFault:
 		f.Aspect = aspectFault
-		f.Cause = "its noded reports: " + strings.ReplaceAll(c.Message, "`", `"`) // a node's words must not look like Wherry's remedy
+		f.Cause = "its noded reports: " + nodeWords(c)
 		f.Advice = "See all faults of that machine, and their remedies"
 		f.Remedy = remedy.On(node, "sudo wherry doctor")
 	case c.Type == corev1.NodeNetworkUnavailable, c.Reason == "AssignmentStale":
 		f.Aspect = aspectNetwork
 		f.Reason = "NodeNotReady"
-		f.Cause = "it cannot apply changes: " + c.Message
+		f.Cause = "it cannot apply changes: " + nodeWords(c)
 		f.Advice = "Read its log"
 		f.Remedy = remedy.On(node, readNodedLog)
 		f.Critical = true
