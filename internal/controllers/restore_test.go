@@ -239,6 +239,22 @@ func TestRestoreBringsNoTenantBackWithoutPodSecurity(t *testing.T) {
 		w.restore(point).ends(w.run, "")
 		w.wantRunning("2")
 	})
+	withShop(t, "the point before a restore", rollback.Deployments, func(w *shopCluster) {
+		enforce := func(n *corev1.Namespace) { n.Labels["pod-security.kubernetes.io/enforce"] = "baseline" }
+		change(w.cluster, "namespaces", "", "shop", enforce)
+		w.backups.BackUp(w.t, "shop", "a", "b")
+		change(w.cluster, w.resource, "shop", "app", func(d *appsv1.Deployment) { d.Spec.Template.Spec.HostPID = true })
+		w.run(5 * time.Second)
+		clear(w.disk.Volumes)
+		w.migrates = true
+		w.restore("00000004").ends(w.run, "")
+		id := must(restorerecord.Load(w.store.Mem().Snapshot(), "shop")).Restores[0].ID
+		w.loseNamespace()
+		w.make(&corev1.Namespace{}, "{metadata: {name: shop}}")
+		w.run(2 * time.Second)
+		w.restore(id).ends(w.run, "without its Pod Security level")
+		w.wantNoObjects()
+	})
 }
 
 func TestRestoreSuspendsMigration(t *testing.T) {

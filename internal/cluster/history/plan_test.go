@@ -296,7 +296,7 @@ func TestPlanForNamespace(t *testing.T) {
 	paused := edited("deployments.apps", "db", func(d *appsv1.Deployment) { d.Spec.Paused = true })
 	lostTwice := all(lost, namespaceCreated, deployed("data"), backup(), namespaceLost)
 	checkPlans(t, []planCase{
-		{"the order of objects", all(quota, granted, inUse(true), lost), missing, "data=1@n1 +shop +login +jane +db +quota", ""},
+		{"the order of objects", all(quota, granted, inUse(true), lost), missing, "data=1@n1 +shop +login +quota +jane +db", ""},
 		{"a claim without a copy", all(bound("tmp", "t"), lost), missing, "data=1@n1 +shop +login +tmp +db", "claim tmp has no copy"},
 		{"its node is down", all(backup(), namespaceLost, down("n1")), missing, refused, "node n1 does not list"},
 		{"unserved kinds", all(lost, func(b *bed) { b.backups.Unserved = []string{"widgets"} }), missing,

@@ -28,10 +28,15 @@ import (
 // readObjectsOf reads the objects of a point. Deleted data have none of their own, so missing objects come from the backup before them.
 func readObjectsOf(ctx context.Context, p *planner, point points.Point) error {
 	query := backupcatalog.NamespaceQuery{UID: point.NamespaceUID, LatestID: point.Objects.ID, LatestTime: point.Time()}
+	hasReplacedObjects := point.Objects.Reason == points.BeforeRestore || point.Objects.Reason == points.BeforeUpdate
+	wasLost := p.History.Namespace == "" || point.NamespaceUID != "" && point.NamespaceUID != p.History.Namespace
 	switch {
 	case !p.withObjects():
 		return nil
-	case point.Objects.Reason == points.BeforeRestore, point.Objects.Reason == points.BeforeUpdate:
+	case hasReplacedObjects && wasLost: // they would return without the namespace's labels, policies and quotas
+		query.LatestID = ""
+		return readObjects(ctx, p, query)
+	case hasReplacedObjects:
 		objects, err := restorerecord.Replaced(p.State, point.Objects.ID)
 		if err != nil {
 			return err
