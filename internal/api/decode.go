@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
@@ -16,6 +17,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/base/safejson"
 	"github.com/wherry-project/wherry/internal/base/safeyaml"
 )
@@ -154,7 +156,7 @@ func Unmarshal(body, original []byte, into any, validation string) (warnings []s
 	var strict []error
 	if original != nil {
 		if _, err := yaml.YAMLToJSONStrict(original); err != nil {
-			strict = append(strict, err)
+			strict = append(strict, errors.New(messages.ShortenBytes(err.Error(), 64<<10))) // it names every duplicate
 		}
 	}
 	more, err := UnmarshalStrict(body, into)

@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -109,4 +110,12 @@ func FuzzDecode(f *testing.F) {
 			t.Fatal(err)
 		}
 	})
+}
+
+func TestErrorAboutDuplicateKeysIsShort(t *testing.T) {
+	original := "{" + strings.Repeat("a: b,", 20_000) + "}"
+	_, err := api.Unmarshal([]byte("{}"), []byte(original), &map[string]any{}, api.ValidateStrict)
+	if size := len(fmt.Sprint(err)); err == nil || size > 128<<10 {
+		t.Errorf("the error has %d bytes, want an error of at most 128 KiB", size)
+	}
 }

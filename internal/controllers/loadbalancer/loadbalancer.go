@@ -86,7 +86,7 @@ func relevant(s *corev1.Service) bool {
 }
 
 func nodeChanged(e store.Event, s *store.Snapshot) bool {
-	of := func(r *api.Record) []node {
+	of := func(r *api.Record) []*corev1.Node {
 		if r == nil {
 			return nil
 		}
@@ -94,9 +94,11 @@ func nodeChanged(e store.Event, s *store.Snapshot) bool {
 		if err != nil {
 			return nil
 		}
-		return usable([]*corev1.Node{n})
+		return []*corev1.Node{n}
 	}
-	return !reflect.DeepEqual(of(e.Old), of(e.New))
+	before := of(e.Old)
+	after := of(e.New)
+	return !reflect.DeepEqual(usable(before), usable(after)) || !maps.Equal(ownersOf(before), ownersOf(after))
 }
 
 // sliceChanged reports whether a slice belongs to a service that is reachable only at the nodes of its
