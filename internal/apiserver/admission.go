@@ -3,6 +3,7 @@ package apiserver
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"unicode/utf8"
@@ -50,6 +51,7 @@ func (s *serverPlugins) chain(reviewed bool) admission.Chain {
 		admission.Plugin{Name: "Validation", Admit: admission.Only(valid)},
 		admission.Plugin{Name: "ServiceFamilies", Admit: admission.Only(s.families)},
 		admission.Plugin{Name: "IngressWarnings", Admit: admission.Only(warnIngress)},
+		admission.Plugin{Name: "IngressClassProtection", Admit: admission.Only(protectClass)},
 		customresource.Admission(),
 		admission.PodSecurity(),
 		admission.LimitRanger(),
@@ -169,6 +171,16 @@ func warnIngress(r *admission.Request) error {
 	}
 	r.Warnings = append(r.Warnings, warnings...)
 	return err
+}
+
+// protectClass refuses the deletion of an IngressClass that would publish its Ingresses.
+func protectClass(r *admission.Request) error {
+	class, isClass := r.Old.(*networkingv1.IngressClass)
+	if !isClass || r.Operation != admission.Delete || !ingresses.OpensIfDeleted(class) {
+		return nil
+	}
+	return apierr.Forbidden("ingressclasses.networking.k8s.io", class.Name, errors.New("without this object, its Ingresses would be "+
+		"served at the shared address and without its protections: if you want that, first remove its annotations"))
 }
 
 func ingressNeighbours(snap *store.Snapshot, classes []*networkingv1.IngressClass) ingresses.Neighbours {

@@ -8,6 +8,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -176,4 +177,26 @@ func TestIngressWarnings(t *testing.T) {
 	warns("")(service("c"))
 	c.must(c.create("configmaps", "kube-system", `{metadata: {name: wherry}, data: {ingress: "false"}}`))
 	warns("no traffic is routed")(create("d", "wherry"))
+}
+
+func TestDeletionOfAClassOpensNoIngress(t *testing.T) {
+	const classes = "ingressclasses.networking.k8s.io"
+	const allowList = "nginx.ingress.kubernetes.io/allowlist-source-range: 192.0.2.0/24"
+	c := local(t)
+	for _, tt := range []struct {
+		name, controller, annotations string
+		refused                       bool
+	}{
+		{"wherry", "wherry.dev/ingress", allowList, true},
+		{"traefik", "wherry.dev/ingress", "", false},
+		{"nginx", "k8s.io/ingress-nginx", allowList, false},
+		{"internal", "wherry.dev/ingress", allowList, false}, // its Ingresses are then served nowhere
+	} {
+		c.must(c.create(classes, "", fmt.Sprintf(`{metadata: {name: %s, annotations: {%s}}, spec: {controller: %s}}`,
+			tt.name, tt.annotations, tt.controller)))
+		err := c.api.As(admin).Delete(t.Context(), api.Key{Resource: classes, Name: tt.name}, metav1.DeleteOptions{})
+		if refused := errors.Is(err, apierr.ErrForbidden); refused != tt.refused || !refused && err != nil {
+			t.Errorf("%s: got %v, want a refusal: %v", tt.name, err, tt.refused)
+		}
+	}
 }

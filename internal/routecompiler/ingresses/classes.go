@@ -125,6 +125,11 @@ func limitsClients(c *networkingv1.IngressClass) bool {
 // IsSetApart reports whether a class has an entrance or a protection of its own.
 func IsSetApart(c *networkingv1.IngressClass) bool { return hasEntrance(c) || limitsClients(c) }
 
+// OpensIfDeleted reports whether the Ingresses of a class that is set apart would be served without the class's object.
+func OpensIfDeleted(c *networkingv1.IngressClass) bool {
+	return c.Spec.Controller == Controller && IsBuiltInClass(c.Name) && IsSetApart(c)
+}
+
 // sharing returns a Problem for each class but the first that nothing sets apart at the default entrance. People have two classes
 // to keep the LAN's applications off the Internet. The built-in names count as one class, if any of the served Ingresses has one.
 func (l ownClasses) sharing(served []*networkingv1.Ingress) (out []Problem) {
