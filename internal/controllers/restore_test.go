@@ -5,9 +5,11 @@ import (
 	"testing"
 	"time"
 
+	admissionv1 "k8s.io/api/admissionregistration/v1"
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
@@ -257,6 +259,31 @@ func TestRestoreBringsNoTenantBackWithoutPodSecurity(t *testing.T) {
 	})
 }
 
+func TestRestoreUnderAQuota(t *testing.T) {
+	const point = "00000004" // the first backup after those of withShop
+	lose := func(w *shopCluster, hard string) {
+		w.make(&corev1.ResourceQuota{}, "{metadata: {namespace: shop, name: q}, spec: {hard: {"+hard+"}}}")
+		w.backups.BackUp(w.t, "shop", "a", "b")
+		w.loseNamespace()
+	}
+	withShop(t, "the namespace had exceeded it", rollback.Deployments, func(w *shopCluster) {
+		lose(w, "count/deployments.apps: 0")
+		w.restore(point).ends(w.run, "relax that ResourceQuota")
+	})
+	withShop(t, "the quota is refused", rollback.Deployments, func(w *shopCluster) {
+		lose(w, "count/pods: 9")
+		w.make(&admissionv1.ValidatingAdmissionPolicy{}, `{metadata: {name: closed}, spec: {validations: [{expression: "false"}],
+matchConstraints: {resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [resourcequotas]}]}}}`)
+		w.make(&admissionv1.ValidatingAdmissionPolicyBinding{}, `{metadata: {name: b},
+spec: {policyName: closed, validationActions: [Deny]}}`)
+		w.run(2 * time.Second)
+		w.restore(point).ends(w.run, "resourcequota/q")
+		if got := list[api.Object](w.cluster, w.resource, "shop"); len(got) > 0 {
+			w.t.Error("the workload has returned without its quota")
+		}
+	})
+}
+
 func TestRestoreSuspendsMigration(t *testing.T) {
 	withShop(t, "a Job of the replaced version", rollback.Deployments, func(w *shopCluster) {
 		call := w.stalled()
@@ -295,6 +322,22 @@ func TestRestoreUndoesUpdate(t *testing.T) {
 		w.transferred("b-app-0", claims.Move, "n1")
 		w.restoreTo(points.LastUpdate, request).ends(w.run, "")
 		w.want("good:1", rollback.RolledBack, "v1")
+	})
+}
+
+func TestSnapshotGoesToNoNodeThatAClassKeepsOut(t *testing.T) {
+	withSnapshots(t, func(_ *testing.T, w snapshotCluster) {
+		w.addRestorer(w.store, nil)
+		w.offerRoom("n2")
+		w.take("monday", "")
+		w.wantReady("monday")
+		w.make(&storagev1.StorageClass{}, `{metadata: {name: trusted}, provisioner: local.wherry.dev,
+volumeBindingMode: WaitForFirstConsumer, allowedTopologies: [{matchLabelExpressions: [{key: trusted, values: ["yes"]}]}]}`)
+		change(w.cluster, "nodes", "", "n1", func(n *corev1.Node) { n.Spec.Unschedulable = true })
+		beside := &wherryv1.RestoreApplicationRequest{Subject: claimSubject("data"), TargetClaim: "old"}
+		w.restoreTo("monday", beside).ends(pass, "does not allow node n2")
+		beside.Node = "n2"
+		w.restoreTo("monday", beside).ends(pass, "")
 	})
 }
 

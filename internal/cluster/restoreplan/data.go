@@ -8,12 +8,15 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
+	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
@@ -147,12 +150,29 @@ func planSnapshot(ctx context.Context, p *planner, step *restorerecord.Step) err
 		err = fmt.Errorf("claim %s is replicated, and has no volume yet: delete it, or choose another name with --as", step.Claim)
 	default:
 		step.Request = claims.Transfer{Kind: claims.Clone, Content: data.Content}
-		err = data.Fits(t.Volume)
+		err = cmp.Or(data.Fits(t.Volume), checkDetour(p, data.Node, t.Node))
 	}
 	if err != nil {
 		return transfers.Refuse(transfers.WrongNode, "%w", err)
 	}
 	return nil
+}
+
+// checkDetour refuses to take a snapshot's data to another node that some class keeps out, unless a person has named that node. A snapshot
+// does not record the class of its claim.
+func checkDetour(p *planner, from, to string) error {
+	n, exists := p.State.Lookup(api.Key{Resource: "nodes", Name: to}).(*corev1.Node)
+	if p.Node != "" || to == from || !exists {
+		return nil
+	}
+	classes, err := store.List[*storagev1.StorageClass](p.State, "storageclasses.storage.k8s.io", "")
+	for _, class := range classes {
+		if class.Provisioner == claims.LocalDriver && !claims.InTopology(class.AllowedTopologies, n) {
+			return fmt.Errorf("the data cannot stay on node %s, and the class %s does not allow node %s: choose a node with --node",
+				from, class.Name, to)
+		}
+	}
+	return err
 }
 
 // bareClaim returns a claim for data whose former claim is unknown.

@@ -29,11 +29,14 @@ import (
 func readObjectsOf(ctx context.Context, p *planner, point points.Point) error {
 	query := backupcatalog.NamespaceQuery{UID: point.NamespaceUID, LatestID: point.Objects.ID, LatestTime: point.Time()}
 	hasReplacedObjects := point.Objects.Reason == points.BeforeRestore || point.Objects.Reason == points.BeforeUpdate
-	wasLost := p.History.Namespace == "" || point.NamespaceUID != "" && point.NamespaceUID != p.History.Namespace
+	isOfFormerNamespace := point.NamespaceUID != "" && point.NamespaceUID != p.History.Namespace
+	wasLost := p.History.Namespace == "" || isOfFormerNamespace
 	switch {
 	case !p.withObjects():
 		return nil
 	case hasReplacedObjects && wasLost: // they would return without the namespace's labels, policies and quotas
+		p.ops.Warn("the objects of this point were lost with the namespace: missing objects come from the backup before it, if there is one, " +
+			"and may be of another version than the data")
 		query.LatestID = ""
 		return readObjects(ctx, p, query)
 	case hasReplacedObjects:

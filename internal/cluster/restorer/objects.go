@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
@@ -23,16 +24,21 @@ import (
 // maxAttempts limits the attempts to write the objects. A webhook may be down until the restore lets its pods start.
 const maxAttempts = 12
 
-// writeObjects creates and updates the objects of the plan. One object that is refused does not keep the others from returning.
+// writeObjects creates and updates the objects of the plan. One object that is refused does not keep the others from returning,
+// unless it is a limit for them.
 func (a *attempt) writeObjects(ctx context.Context) error {
 	saved, err := a.readObjects(ctx)
 	if err != nil {
 		return err
 	}
 	var notCreated, notUpdated error
+	var lacksLimit bool
 	for _, o := range saved {
-		if ref, planned := find(a.Plan.Create, o); planned {
-			notCreated = errors.Join(notCreated, about(o, a.create(ctx, o, ref)))
+		mustWait := lacksLimit && o.NeedsLimits()
+		if ref, planned := find(a.Plan.Create, o); planned && !mustWait {
+			err := a.create(ctx, o, ref)
+			lacksLimit = lacksLimit || err != nil && o.IsLimit()
+			notCreated = errors.Join(notCreated, about(o, err))
 		}
 		if _, planned := find(a.Plan.Returning(), o); planned {
 			notUpdated = errors.Join(notUpdated, about(o, a.update(ctx, o)))
@@ -63,6 +69,9 @@ func find(refs []restorerecord.Ref, o savedobjects.Object) (restorerecord.Ref, b
 func about(o savedobjects.Object, err error) error {
 	if err == nil {
 		return nil
+	}
+	if messages.ParseRefusal(apierr.StatusOf(err).Message).Quota != "" {
+		return fmt.Errorf("%v: %w; relax that ResourceQuota, and repeat the restore", o, err)
 	}
 	return fmt.Errorf("%v: %w", o, err)
 }

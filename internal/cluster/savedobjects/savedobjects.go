@@ -119,6 +119,14 @@ func Create(ctx context.Context, w Creator, obj api.Object) (reassigned []string
 	}
 }
 
+// IsLimit reports whether the object confines the users and pods of its namespace.
+func (o Object) IsLimit() bool {
+	return slices.Contains([]string{"LimitRange", "NetworkPolicy", "ResourceQuota"}, o.kind.Kind)
+}
+
+// NeedsLimits reports whether the object may give rights or start pods, and so must not return without the limits.
+func (o Object) NeedsLimits() bool { return rank(o.kind.Kind) > rank("ResourceQuota") }
+
 // IsDefaultAccount reports whether the object is the ServiceAccount that a controller creates in each namespace.
 func (o Object) IsDefaultAccount() bool {
 	return o.kind.Kind == "ServiceAccount" && o.Saved.GetName() == "default"
