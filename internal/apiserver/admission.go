@@ -3,8 +3,8 @@ package apiserver
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -179,8 +179,13 @@ func protectClass(r *admission.Request) error {
 	if !isClass || r.Operation != admission.Delete || !ingresses.OpensIfDeleted(class) {
 		return nil
 	}
-	return apierr.Forbidden("ingressclasses.networking.k8s.io", class.Name, errors.New("without this object, its Ingresses would be "+
-		"served at the shared address and without its protections: if you want that, first remove its annotations"))
+	all, err := store.List[*networkingv1.Ingress](r.Snapshot, "ingresses.networking.k8s.io", "")
+	if i := slices.IndexFunc(all, func(ing *networkingv1.Ingress) bool { return ingresses.HasClass(ing, class) }); i >= 0 {
+		return apierr.Forbidden("ingressclasses.networking.k8s.io", class.Name, fmt.Errorf("the Ingress %s/%s would be served at the "+
+			"shared address and without the protections of this class: first delete the class's Ingresses, or give them another class",
+			all[i].Namespace, all[i].Name))
+	}
+	return err
 }
 
 func ingressNeighbours(snap *store.Snapshot, classes []*networkingv1.IngressClass) ingresses.Neighbours {

@@ -182,16 +182,20 @@ func TestIngressWarnings(t *testing.T) {
 func TestDeletionOfAClassOpensNoIngress(t *testing.T) {
 	const classes = "ingressclasses.networking.k8s.io"
 	const allowList = "nginx.ingress.kubernetes.io/allowlist-source-range: 192.0.2.0/24"
-	c := local(t)
 	for _, tt := range []struct {
-		name, controller, annotations string
-		refused                       bool
+		name, controller, annotations, ingressClass string
+		refused                                     bool
 	}{
-		{"wherry", "wherry.dev/ingress", allowList, true},
-		{"traefik", "wherry.dev/ingress", "", false},
-		{"nginx", "k8s.io/ingress-nginx", allowList, false},
-		{"internal", "wherry.dev/ingress", allowList, false}, // its Ingresses are then served nowhere
+		{"wherry", "wherry.dev/ingress", allowList, "wherry", true},
+		{"wherry", "wherry.dev/ingress", "metallb.io/loadBalancerIPs: 192.0.2.9", "wherry", true},
+		{"wherry", "wherry.dev/ingress", allowList, "other", false},
+		{"traefik", "wherry.dev/ingress", "", "traefik", false},
+		{"nginx", "k8s.io/ingress-nginx", allowList, "nginx", false},
+		{"internal", "wherry.dev/ingress", allowList, "internal", false}, // its Ingresses are then served nowhere
 	} {
+		c := local(t)
+		c.must(c.create("ingresses.networking.k8s.io", "demo", `{metadata: {name: web}, spec: {ingressClassName: `+tt.ingressClass+
+			`, defaultBackend: {service: {name: web, port: {number: 80}}}}}`))
 		c.must(c.create(classes, "", fmt.Sprintf(`{metadata: {name: %s, annotations: {%s}}, spec: {controller: %s}}`,
 			tt.name, tt.annotations, tt.controller)))
 		err := c.api.As(admin).Delete(t.Context(), api.Key{Resource: classes, Name: tt.name}, metav1.DeleteOptions{})

@@ -130,6 +130,9 @@ func OpensIfDeleted(c *networkingv1.IngressClass) bool {
 	return c.Spec.Controller == Controller && IsBuiltInClass(c.Name) && IsSetApart(c)
 }
 
+// HasClass reports whether an Ingress names a class, or gets it as the default.
+func HasClass(ing *networkingv1.Ingress, c *networkingv1.IngressClass) bool { return isMeant(c, classOf(ing)) }
+
 // sharing returns a Problem for each class but the first that nothing sets apart at the default entrance. People have two classes
 // to keep the LAN's applications off the Internet. The built-in names count as one class, if any of the served Ingresses has one.
 func (l ownClasses) sharing(served []*networkingv1.Ingress) (out []Problem) {
