@@ -154,7 +154,7 @@ func dataError(name string, err error) error {
 		return apierr.Conflict("persistentvolumes", name, err)
 	case errors.Is(err, unix.ENOSPC), errors.Is(err, context.DeadlineExceeded), errors.Is(err, sparse.ErrBroken),
 		errors.Is(err, local.ErrPauseTooShort), errors.Is(err, local.ErrNoRoom), errors.Is(err, local.ErrNoTrash),
-		errors.Is(err, local.ErrSnapshotTooLarge):
+		errors.Is(err, local.ErrSnapshotTooLarge), errors.Is(err, local.ErrShareFull):
 		return apierr.New(apierr.ErrInvalid, "%w", err)
 	case err != nil:
 		return apierr.Unavailable("%w", err)

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -8,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -37,7 +39,7 @@ func TestDeletedDataAreReportedWithTheirOwnSize(t *testing.T) {
 	}
 }
 
-func TestFullShareOfTheTrashAdmitsNothingThatCanAddToIt(t *testing.T) {
+func TestFullShareOfTheTrashAdmitsNoVolumeOrSnapshot(t *testing.T) {
 	b := newSnapshotBed(t)
 	deleted := b.addVolume("home", "deleted", "4Mi")
 	b.write(deleted, "data")
@@ -47,6 +49,9 @@ func TestFullShareOfTheTrashAdmitsNothingThatCanAddToIt(t *testing.T) {
 	b.no(b.s.CheckTrashShare(b.volume))
 	b.no(b.s.CheckTrashShare(b.addVolume("other", "foreign", "4Mi")))
 	_, snapshotErr := b.s.Snapshots.TakeSnapshot(t.Context(), volumedata.SnapshotRequest{Handle: "s", Volume: b.volume})
+	if !errors.Is(snapshotErr, apierr.ErrInvalid) {
+		t.Errorf("got %v, want an error that is not retried while the pods are stopped", snapshotErr)
+	}
 	for what, err := range map[string]error{"snapshot": snapshotErr, "volume": b.s.CheckTrashShare(b.addVolume("home", "new", "4Mi"))} {
 		if err == nil || !strings.Contains(err.Error(), "too many volumes") {
 			t.Errorf("a new %s: got %v, want a refusal", what, err)

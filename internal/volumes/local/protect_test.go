@@ -262,6 +262,26 @@ func TestDrillPurgesNothingForSpaceThatItDoesNotUse(t *testing.T) {
 	b.wantRemoved()
 }
 
+func TestDrillPurgesWorthlessTrashAsItWrites(t *testing.T) {
+	b, disk := protectingBed(t)
+	b.fillWithScratch()
+	purged := make(chan struct{}, 6)
+	b.d.OnRemove(func(Stored, Reason) { purged <- struct{}{} })
+	b.no(b.d.Space.WhileRoom(t.Context(), func(ctx context.Context) error {
+		free, err := b.d.Space.unused()
+		b.no(err)
+		b.no(os.WriteFile(filepath.Join(disk, "restored"), make([]byte, free+mib), 0o600))
+		select {
+		case <-purged:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(time.Minute):
+			return errors.New("nothing was purged")
+		}
+	}))
+}
+
 // An image that was attached when it was deleted has kept its reserved space.
 func TestCopyPurgesNothingIfTrimmingIsEnough(t *testing.T) {
 	b, _ := protectingBed(t)

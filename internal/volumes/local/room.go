@@ -24,10 +24,11 @@ func (s *Space) obtainRoom() bool {
 		return true
 	}
 	defer s.lock()()
-	return s.purgeWorthlessLocked(1) == nil && s.HasRoom()
+	return s.purgeWorthlessLocked(1) == nil // a second measurement would fail while a job keeps writing
 }
 
-// checkObtainable returns ErrNoRoom unless a number of bytes are free for volumes, or taken by worthless trash. It purges nothing.
+// checkObtainable returns ErrNoRoom unless a number of bytes are free for volumes, or taken by worthless trash. It may trim the trash,
+// but purges nothing.
 func (s *Space) checkObtainable(bytes int64) error {
 	if free, err := s.unused(); err != nil || free >= bytes {
 		return err

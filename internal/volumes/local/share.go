@@ -16,6 +16,9 @@ const (
 	minEntryBytes = 4 << 10
 )
 
+// ErrShareFull means that protected volumes fill an owner's share of the trash.
+var ErrShareFull = errors.New("the namespace has deleted too many volumes on this node within a day")
+
 func entryBytes(v Stored) int { return max(len(v.About), minEntryBytes) }
 
 func bytesOfEntries(list []Stored) (bytes int) {
@@ -48,8 +51,7 @@ func (t *Trash) CheckShare(owner string) error {
 	if bytes < maxOwnerBytes {
 		return nil
 	}
-	return fmt.Errorf("namespace %s has deleted too many volumes on this node within a day: wait, or remove some of them with "+
-		"`wherry volume purge`", owner)
+	return fmt.Errorf("%w: wait, or remove some of them with `wherry volume purge`", ErrShareFull)
 }
 
 // purgeExcessLocked purges each owner's volumes beyond its share: first the worthless volumes, then the oldest. Protected volumes stay.
@@ -74,10 +76,11 @@ func (t *Trash) purgeExcessLocked(now time.Time) error {
 			continue
 		}
 		for _, v := range t.space.worthlessFirst(without(own, protected)) {
-			if excess > 0 {
-				excess -= entryBytes(v)
-				failed = errors.Join(failed, t.space.remove(trashDir, v, TooMany))
+			if excess <= 0 {
+				break
 			}
+			excess -= entryBytes(v)
+			failed = errors.Join(failed, t.space.remove(trashDir, v, TooMany))
 		}
 	}
 	return failed

@@ -176,11 +176,14 @@ func (s *Space) makeRoom(need int64) error {
 }
 
 // purgeWorthlessLocked purges volumes that nobody would miss, until want bytes are free. No quota counts these volumes, so they must
-// not keep anybody from making a copy. It purges nothing if they are too small.
+// not keep anybody from making a copy. If they are too small, it purges nothing and returns ErrNoRoom.
 func (s *Space) purgeWorthlessLocked(want int64) error {
 	free, worthless, err := s.reclaimableLocked()
-	if err != nil || free+SizeOf(worthless) < want {
+	if err != nil {
 		return err
+	}
+	if free+SizeOf(worthless) < want {
+		return ErrNoRoom
 	}
 	return s.purgeFor(worthless, want-free, SpaceForVolume)
 }
@@ -304,7 +307,7 @@ func (s *Space) makeSpareLocked(claimed, want int64) (int64, error) {
 	isShort := free < want
 	leavesRoomForClaims := free+taken-claimed >= want
 	if isShort && leavesRoomForClaims {
-		if err := s.purgeWorthlessLocked(want); err != nil {
+		if err := s.purgeWorthlessLocked(want); err != nil && !errors.Is(err, ErrNoRoom) {
 			return 0, err
 		}
 		free, taken, err = s.usageLocked()
