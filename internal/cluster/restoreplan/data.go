@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/projects"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
@@ -150,7 +151,7 @@ func planSnapshot(ctx context.Context, p *planner, step *restorerecord.Step) err
 		err = fmt.Errorf("claim %s is replicated, and has no volume yet: delete it, or choose another name with --as", step.Claim)
 	default:
 		step.Request = claims.Transfer{Kind: claims.Clone, Content: data.Content}
-		err = cmp.Or(data.Fits(t.Volume), checkDetour(p, data.Node, t.Node))
+		err = cmp.Or(data.Fits(t.Volume), checkLostClass(p, t, data.Node))
 	}
 	if err != nil {
 		return transfers.Refuse(transfers.WrongNode, "%w", err)
@@ -158,21 +159,31 @@ func planSnapshot(ctx context.Context, p *planner, step *restorerecord.Step) err
 	return nil
 }
 
-// checkDetour refuses to take a snapshot's data to another node that some class keeps out, unless a person has named that node. A snapshot
-// does not record the class of its claim.
-func checkDetour(p *planner, from, to string) error {
-	n, exists := p.State.Lookup(api.Key{Resource: "nodes", Name: to}).(*corev1.Node)
-	if p.Node != "" || to == from || !exists {
+// checkLostClass refuses to take a snapshot's data to a node that any class keeps out, unless a person has named that node. A snapshot
+// does not record the class of its claim, so checkLostClass also warns that a new claim loses the class's restriction.
+func checkLostClass(p *planner, t *transfers.Target, from string) error {
+	classes, err := store.List[*storagev1.StorageClass](p.State, "storageclasses.storage.k8s.io", "")
+	classes = filter.Slice(classes, func(c *storagev1.StorageClass) bool {
+		return c.Provisioner == claims.LocalDriver && len(c.AllowedTopologies) > 0
+	})
+	if err != nil || len(classes) == 0 {
+		return err
+	}
+	if !p.exists(t.Claim.Name) {
+		p.ops.Warn("claim %s gets the class %s: to keep the allowedTopologies of another class, create the claim first",
+			t.Claim.Name, claims.LocalClass)
+	}
+	n, exists := p.State.Lookup(api.Key{Resource: "nodes", Name: t.Node}).(*corev1.Node)
+	if p.Node != "" || t.Node == from || !exists {
 		return nil
 	}
-	classes, err := store.List[*storagev1.StorageClass](p.State, "storageclasses.storage.k8s.io", "")
 	for _, class := range classes {
-		if class.Provisioner == claims.LocalDriver && !claims.InTopology(class.AllowedTopologies, n) {
+		if !claims.InTopology(class.AllowedTopologies, n) {
 			return fmt.Errorf("the data cannot stay on node %s, and the class %s does not allow node %s: choose a node with --node",
-				from, class.Name, to)
+				from, class.Name, t.Node)
 		}
 	}
-	return err
+	return nil
 }
 
 // bareClaim returns a claim for data whose former claim is unknown.

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
+	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
@@ -60,12 +61,11 @@ func (x nodeFit) explainSplitClaims(f *Finding) {
 		return nodeOf(v) == nil || claims.Replicated(v) || claims.TransferOf(v).Active()
 	})
 	rules := placement.RulesOf(&x.pod.Spec)
-	i := slices.IndexFunc(movable, func(v *corev1.PersistentVolume) bool {
-		return rules.Allow(nodeOf(v)) && x.canTake(nodeOf(v), movable)
-	})
+	isAllowed := func(v *corev1.PersistentVolume) bool { return rules.Allow(nodeOf(v)) && x.mayHold(nodeOf(v), movable) }
+	i := slices.IndexFunc(movable, func(v *corev1.PersistentVolume) bool { return isAllowed(v) && x.canTake(nodeOf(v), movable) })
 	advice := "Bring the claims together"
 	if i < 0 {
-		i = slices.IndexFunc(movable, func(v *corev1.PersistentVolume) bool { return rules.Allow(nodeOf(v)) })
+		i = slices.IndexFunc(movable, isAllowed)
 		advice = "None of these nodes can take all claims now. Make the node schedulable and free space there, then bring them together"
 	}
 	if i < 0 {
@@ -82,6 +82,14 @@ func (x nodeFit) explainSplitClaims(f *Finding) {
 		f.suggest(advice, remedy.Wherry(x.pod.Namespace, "volume move %s %s --evict", remedy.Name(claim), remedy.Machine(node)))
 		return
 	}
+}
+
+// mayHold reports whether the administrator trusts a node with the data of the volumes that are on other nodes.
+func (x nodeFit) mayHold(n *corev1.Node, volumes []*corev1.PersistentVolume) bool {
+	return !placement.Shunned(n) && !slices.ContainsFunc(volumes, func(v *corev1.PersistentVolume) bool {
+		class := get[*storagev1.StorageClass](x.search, keyOf(storageClasses, "", v.Spec.StorageClassName))
+		return claims.Home(v) != n.Name && class != nil && !claims.InTopology(class.AllowedTopologies, n)
+	})
 }
 
 // canTake reports whether a node accepts the pod, and has room for the volumes that are on other nodes.

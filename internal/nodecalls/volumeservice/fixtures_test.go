@@ -244,6 +244,16 @@ func localLogs(node string) answers {
 	return withLogs(pv, node)
 }
 
+// onlyOnTrustedNodes gives the claim of boundClaim a class that allows no node of the bed.
+func onlyOnTrustedNodes() answers {
+	claim, _ := boundClaim()
+	claim.Spec.StorageClassName = new("trusted")
+	class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "trusted"}, AllowedTopologies: []corev1.TopologySelectorTerm{{
+		MatchLabelExpressions: []corev1.TopologySelectorLabelRequirement{{Key: "trusted", Values: []string{"yes"}}},
+	}}}
+	return answers{"persistentvolumeclaims/data": claim, "storageclasses/trusted": class}
+}
+
 // pinned has the pod of inUse, which may run only on n1.
 func pinned() answers {
 	cluster := inUse(true)

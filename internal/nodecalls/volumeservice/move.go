@@ -191,6 +191,9 @@ func (c *call) planLocalMove(ctx context.Context, m *mover, t transfers.Target, 
 	if proceeds, err := c.checkSource(ctx, t, named); err != nil || !proceeds {
 		return err
 	}
+	if err := transfers.CheckClass(ctx, c.Client, t); err != nil {
+		return err
+	}
 	m.needed += transfers.DemandOf(t.Volume).Bytes
 	if err := c.CheckNode(ctx, t.Node, transfers.Demand{Bytes: m.needed}); err != nil {
 		return err

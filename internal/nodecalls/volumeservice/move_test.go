@@ -32,6 +32,7 @@ func TestVolumeMove(t *testing.T) {
 		{name: "an unknown node", to: "n9", err: `nodes "n9" not found`},
 		{name: "a pod that may not run there", cluster: pinned(), to: "n2", evict: true, err: "node selector or affinity of pod db-0"},
 		{name: "no room", cluster: answers{"nodes/n2": readyNode("n2", 1)}, to: "n2", err: "has only 1Mi free"},
+		{name: "outside its class", cluster: onlyOnTrustedNodes(), to: "n2", err: "not in the allowedTopologies of the class trusted"},
 		{name: "during a restore", cluster: during(claims.Restore, "n1"), to: "n2", err: "is being restored"},
 		{name: "the volume of another claim", cluster: forged(), to: "n2", err: "not bound to it"},
 	} {

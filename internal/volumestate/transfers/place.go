@@ -128,6 +128,20 @@ func (c *Client) CheckNode(ctx context.Context, name string, need Demand) error 
 	return need.Check(n, used[name])
 }
 
+// CheckClass returns a refusal unless the class of a target's claim allows the target's node.
+func CheckClass(ctx context.Context, c *Client, t Target) error {
+	class, err := c.ClassOf(ctx, t.Claim)
+	if err != nil || len(class.AllowedTopologies) == 0 {
+		return err
+	}
+	n, err := c.Node(ctx, t.Node)
+	if err != nil || claims.InTopology(class.AllowedTopologies, n) {
+		return err
+	}
+	return Refuse(WrongNode, "node %s is not in the allowedTopologies of the class %s: choose another node, or label this node",
+		n.Name, class.Name).About("nodes/" + n.Name)
+}
+
 // Place returns the node for a new volume of a claim: given if it is set, else the node of the other claims of the same pods, else
 // preferred, else the node with the most free space. If no node suits the whole pod, the data still get a node, with a warning.
 func (c *Client) Place(ctx context.Context, pvc *corev1.PersistentVolumeClaim, given, preferred string, need Demand) (string, error) {

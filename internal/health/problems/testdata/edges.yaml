@@ -668,4 +668,8 @@ claims on two nodes, of which the first is full:
   like: pod with claims on two nodes
   n1: &noRoom {metadata: {annotations: {local.wherry.dev/capacity: "1000"}}}
   volume b: &sized {spec: {capacity: {storage: 1Gi}}}
+claims on two nodes, of which a class forbids the first:
+  like: pod with claims on two nodes
+  class: {kind: StorageClass, metadata: {name: trusted}, allowedTopologies: [{matchLabelExpressions: [{key: kubernetes.io/hostname, values: [n2]}]}]}
+  volume b: {spec: {storageClassName: trusted}}
 claims on two nodes that are both full: {like: pod with claims on two nodes, n1: *noRoom, n2: *noRoom, volume b: *sized}
