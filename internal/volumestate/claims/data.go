@@ -59,7 +59,8 @@ func Renamed(v *corev1.PersistentVolume, suffix string) *corev1.PersistentVolume
 	if next.Spec.ClaimRef != nil {
 		next.Spec.ClaimRef.Name += suffix
 	}
-	if suffix == MovedSuffix { // the volume's new node has the same data
+	isSuperseded := suffix == MovedSuffix // the volume's new node has the same data
+	if isSuperseded || suffix == ReplicaSuffix && isDisposable(v) {
 		metav1.SetMetaDataAnnotation(&next.ObjectMeta, Disposable, "true")
 	}
 	return next

@@ -31,6 +31,8 @@ func TestWhichDataAreDisposable(t *testing.T) {
 	}
 	populated := plain.DeepCopy()
 	populated.Spec.DataSourceRef = &corev1.TypedObjectReference{APIGroup: new("example.com"), Kind: "Archive", Name: "a"}
+	youngClone := after(Clone)
+	deleted(youngClone, time.Hour)
 	replaced := after(Clone)
 	replaced.Annotations[Replaced] = "true"
 	for _, tt := range []struct {
@@ -49,6 +51,7 @@ func TestWhichDataAreDisposable(t *testing.T) {
 		{"a young restore", deleted(after(Restore), time.Hour), false},
 		{"replaced data", Renamed(Description(after(Clone)), ReplacedSuffix), false},
 		{"a second copy", Renamed(volume(plain), ReplicaSuffix), false},
+		{"the second copy of a young clone", Renamed(youngClone, ReplicaSuffix), true},
 		{"the copy from before a move", Renamed(volume(plain), MovedSuffix), true},
 	} {
 		text, _ := json.Marshal(tt.description)
