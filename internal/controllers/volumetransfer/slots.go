@@ -8,7 +8,7 @@ import (
 // nodePair has the nodes of a copy, which may be the same. A revert has its node as both.
 type nodePair struct{ from, to string }
 
-// slots limits the running copies or reverts, in the cluster and for each node.
+// slots limits the running copies, reverts or cleanups, in the cluster and for each node. Two nodes run one copy between them.
 type slots struct {
 	limit, nodeLimit int
 
@@ -21,6 +21,11 @@ func (s *slots) acquire(p nodePair) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.running) >= s.limit || s.countLocked(p.from) >= s.nodeLimit || s.countLocked(p.to) >= s.nodeLimit {
+		return false
+	}
+	// Otherwise a node that does not answer could take all slots of its partner.
+	isLinkTaken := p.from != p.to && (slices.Contains(s.running, p) || slices.Contains(s.running, nodePair{p.to, p.from}))
+	if isLinkTaken {
 		return false
 	}
 	s.running = append(s.running, p)

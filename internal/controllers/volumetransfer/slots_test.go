@@ -5,10 +5,15 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -26,8 +31,9 @@ func TestSilentNodeLeavesACopyToOthers(t *testing.T) {
 		name, from, to string
 		waits          bool
 	}{
+		{"the node's first", "b", "a", false},
+		{"between the same nodes", "a", "b", true},
 		{"within a node", "a", "a", false},
-		{"the node's second", "b", "a", false},
 		{"its third, as the source", "a", "c", true},
 		{"its third, as the target", "c", "a", true},
 		{"between other nodes", "b", "c", false},
@@ -50,6 +56,45 @@ func TestSilentNodeLeavesACopyToOthers(t *testing.T) {
 			}
 			cancel()
 			running.Wait()
+		}
+	})
+}
+
+func (silentDisk) Look(ctx context.Context, _ string) (volumedata.Presence, error) {
+	<-ctx.Done()
+	return volumedata.Absent, ctx.Err()
+}
+
+func (silentDisk) Discard(ctx context.Context, _ *volume) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestSilentNodeHoldsFewWorkersInCleanups(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := newCluster(t).newSimulation(t)
+		w.create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "silent"}})
+		c := newController(nil, nil, nil, func(string) disk { return silentDisk{} })
+		v := claims.LocalVolume("v", newClaim("v", "v"), localClass, "silent")
+		v.Annotations[claims.HasData] = "true"
+		var running sync.WaitGroup
+		var waiting atomic.Int32
+		for i := range workers {
+			running.Go(func() {
+				var err error
+				if i%2 == 0 {
+					err = c.discard(t.Context(), w.snapshot(), "silent", v)
+				} else {
+					err = c.checkHome(t.Context(), v)
+				}
+				if errors.Is(err, errWaiting) {
+					waiting.Add(1)
+				}
+			})
+		}
+		running.Wait()
+		if held := workers - int(waiting.Load()); held != maxNodeCleanups {
+			t.Errorf("the node has held %d workers, want %d", held, maxNodeCleanups)
 		}
 	})
 }

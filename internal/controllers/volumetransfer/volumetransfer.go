@@ -51,6 +51,8 @@ const (
 	// Reverts have their own slots, so that the stopped pods of a rollback do not wait for copies.
 	maxReverts     = 8
 	maxNodeReverts = maxReverts / 2
+	// maxNodeCleanups limits the workers that wait for one node while they clean up former copies.
+	maxNodeCleanups = 2
 	// copyTimeout limits one attempt to copy a volume.
 	copyTimeout = 24 * time.Hour
 	// pollInterval is how often a step that waits is looked at again.
@@ -67,13 +69,14 @@ type Writer interface {
 }
 
 type controller struct {
-	source  store.Reader
-	write   Writer
-	events  reconcile.Recorder
-	node    func(name string) disk
-	copies  slots
-	reverts slots
-	notes   notes
+	source   store.Reader
+	write    Writer
+	events   reconcile.Recorder
+	node     func(name string) disk
+	copies   slots
+	reverts  slots
+	cleanups slots
+	notes    notes
 }
 
 // New returns the controller.
@@ -92,12 +95,13 @@ func newController(
 	source store.Reader, w Writer, events reconcile.Recorder, node func(string) disk,
 ) *controller {
 	return &controller{
-		source:  source,
-		write:   w,
-		events:  events,
-		node:    node,
-		copies:  slots{limit: maxCopies, nodeLimit: maxNodeCopies},
-		reverts: slots{limit: maxReverts, nodeLimit: maxNodeReverts},
+		source:   source,
+		write:    w,
+		events:   events,
+		node:     node,
+		copies:   slots{limit: maxCopies, nodeLimit: maxNodeCopies},
+		reverts:  slots{limit: maxReverts, nodeLimit: maxNodeReverts},
+		cleanups: slots{limit: workers, nodeLimit: maxNodeCleanups},
 	}
 }
 
@@ -176,7 +180,10 @@ func (c *controller) reconcile(
 	case remove:
 		return 0, c.remove(ctx, v)
 	case clean:
-		return 0, c.clean(ctx, s, v)
+		if err := c.clean(ctx, s, v); !errors.Is(err, errWaiting) {
+			return 0, err
+		}
+		return pollInterval, nil
 	}
 	finish, err := c.perform(ctx, s, o, p)
 	switch {
