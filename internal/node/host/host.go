@@ -54,10 +54,8 @@ func Open(ctx context.Context, c nodeconfig.Config, metrics *prometheus.Registry
 			err = errors.Join(err, h.Close())
 		}
 	}()
-	for _, dir := range []string{c.DataDir, c.RunDir, c.LogDir, c.PodsDir()} {
-		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return h, fmt.Errorf("create %s: %w", dir, err)
-		}
+	if err := createDirs(c); err != nil {
+		return h, err
 	}
 	// Open the image store first: its lock makes a second noded fail before it changes anything.
 	if h.Images, err = openImages(c); errors.Is(err, unix.EWOULDBLOCK) {
@@ -186,4 +184,19 @@ func openImages(c nodeconfig.Config) (*images.Store, error) {
 		return nil, fmt.Errorf("open the image store: %w", err)
 	}
 	return s, nil
+}
+
+// createDirs creates noded's directories. Only root may enter data-dir, also if it has existed before, because images and containers
+// have setuid programs there.
+func createDirs(c nodeconfig.Config) error {
+	for _, dir := range []string{c.DataDir, c.RunDir, c.LogDir, c.PodsDir()} {
+		if err := os.MkdirAll(dir, 0o755); err != nil {
+			return fmt.Errorf("create %s: %w", dir, err)
+		}
+	}
+	info, err := os.Stat(c.DataDir)
+	if err != nil || info.Mode().Perm() == 0o700 { // chmod would fail on a read-only disk
+		return err
+	}
+	return os.Chmod(c.DataDir, 0o700)
 }
