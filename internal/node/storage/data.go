@@ -169,12 +169,20 @@ func (d *Data) WriteVolume(
 	ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader,
 ) error {
 	name := v.Name
+	isClone := claims.TransferOf(v).Kind == claims.Clone // the target of a move does not know its volume yet
+	if isClone {
+		d.assigned.awaitVolume(ctx, name, func(*corev1.PersistentVolume) bool { return true })
+	}
 	h, err := d.guard.hold(ctx, name)
 	if err != nil {
 		return err
 	}
 	defer h.Release()
+	known, exists := get[*corev1.PersistentVolume](d.assigned, "", name)
+	isGone := !exists || claims.Abandoned(known)
 	switch has := d.local.Has(name); {
+	case isClone && isGone: // nothing would ever remove the data
+		return apierr.Conflict("persistentvolumes", name, errors.New("the volume was deleted, or has not reached the node yet"))
 	case has && d.assigned.home(name):
 		return apierr.AlreadyExists("persistentvolumes", name)
 	case has && len(h.Pods) > 0: // without data, pods are only waiting

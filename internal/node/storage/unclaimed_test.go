@@ -58,3 +58,15 @@ func TestFullShareOfTheTrashAdmitsNoVolumeOrSnapshot(t *testing.T) {
 		}
 	}
 }
+
+func TestDeletedCloneGetsNoData(t *testing.T) {
+	b := newSnapshotBed(t)
+	clone := b.addVolume("home", "clone", "4Mi").DeepCopy()
+	clone.DeletionTimestamp = &metav1.Time{Time: time.Now()}
+	clone.Finalizers = nil
+	clone.Annotations[claims.TransferAnnotation] = `{"id": "a", "kind": "Copy", "state": "Copying"}`
+	b.s.see(clone)
+	if err := b.s.Data.WriteVolume(t.Context(), clone, 4<<20, strings.NewReader("")); !errors.Is(err, apierr.ErrConflict) {
+		t.Errorf("got %v, want a conflict", err)
+	}
+}

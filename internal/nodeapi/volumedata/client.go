@@ -222,11 +222,14 @@ func (c Client) Undelete(ctx context.Context, volume string) error {
 	return c.failed(err)
 }
 
-// describe returns what a node gets to know of a volume: its name and its spec.
+// describe returns what a node gets to know of a volume: its name, its spec, and whether it is being cloned.
 func describe(v *corev1.PersistentVolume) (*anypb.Any, error) {
 	about := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: v.Name}, Spec: v.Spec}
 	if metav1.HasAnnotation(v.ObjectMeta, claims.Disposable) {
 		metav1.SetMetaDataAnnotation(&about.ObjectMeta, claims.Disposable, "true")
+	}
+	if t := claims.TransferOf(v); t.Kind == claims.Clone && t.Active() {
+		metav1.SetMetaDataAnnotation(&about.ObjectMeta, claims.TransferAnnotation, v.Annotations[claims.TransferAnnotation])
 	}
 	return api.ToAny(about)
 }

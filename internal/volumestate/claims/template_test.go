@@ -97,7 +97,7 @@ func TestWhichTransfersAdmitAClaim(t *testing.T) {
 		`{"kind": "Restore", "state": "Failed"}`:             false,
 		`{"kind": "Revert", "state": "Done", "partOf": "r"}`: true,
 		`{"kind": "Revert", "state": "Done"}`:                false,
-		`{"kind": "Clone", "state": "Done"}`:                 false,
+		`{"kind": "Copy", "state": "Done"}`:                  false,
 	} {
 		v := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{TransferAnnotation: transfer}}}
 		if got := Admitted(v); got != want {
