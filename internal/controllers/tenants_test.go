@@ -105,21 +105,24 @@ func TestSlowSnapshotsDelayNoOthers(t *testing.T) {
 		namespaces []string
 	}{
 		{"a namespace on the same node", "n1", []string{"a"}},
+		{"the same namespace on another node", "n2", []string{"default"}},
 		{"many namespaces on another node", "n2", []string{"a", "b", "c", "d"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			withSnapshots(t, func(t *testing.T, w snapshotCluster) {
 				w.slowDown(23 * time.Hour)
 				for _, namespace := range tt.namespaces {
-					w.addNamespace(namespace)
-					w.make(&corev1.PersistentVolumeClaim{}, `{metadata: {name: data, namespace: `+namespace+`},
+					if namespace != "default" {
+						w.addNamespace(namespace)
+					}
+					w.make(&corev1.PersistentVolumeClaim{}, `{metadata: {name: slow, namespace: `+namespace+`},
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`)
-					w.make(&corev1.Pod{}, fmt.Sprintf(`{metadata: {name: db, namespace: %s}, spec: {nodeName: %s,
-containers: [{name: c, image: i}], volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]}}`, namespace, tt.node))
+					w.make(&corev1.Pod{}, fmt.Sprintf(`{metadata: {name: slow, namespace: %s}, spec: {nodeName: %s,
+containers: [{name: c, image: i}], volumes: [{name: data, persistentVolumeClaim: {claimName: slow}}]}}`, namespace, tt.node))
 					pass(time.Second)
 					for i := range each/len(tt.namespaces) + 1 {
 						w.custom("VolumeSnapshot", fmt.Sprintf(
-							"metadata: {name: s%d, namespace: %s}, spec: {source: {persistentVolumeClaimName: data}}", i, namespace))
+							"metadata: {name: s%d, namespace: %s}, spec: {source: {persistentVolumeClaimName: slow}}", i, namespace))
 					}
 				}
 				w.slowDown(0)
@@ -139,7 +142,7 @@ containers: [{name: c, image: i}], volumes: [{name: data, persistentVolumeClaim:
 
 func TestDeletionsOfSnapshotsTakeTheirNamespacesShare(t *testing.T) {
 	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
-		const count, share = 8, 4
+		const count, share = 8, 3
 		for i := range count {
 			w.take(fmt.Sprint("s", i), "")
 		}

@@ -127,16 +127,11 @@ func (c *controller) deleteData(ctx context.Context, s *store.Snapshot, content 
 	if !reconcile.NodeExists(s, at.Node) {
 		return nil
 	}
-	releaseNamespace, err := c.byNamespace.acquire(content.Spec.VolumeSnapshotRef.Namespace, maxPerNamespace)
+	release, err := c.calls.acquire(content.Spec.VolumeSnapshotRef.Namespace, at.Node)
 	if err != nil {
 		return err
 	}
-	defer releaseNamespace()
-	releaseNode, err := c.byNode.acquire(at.Node, maxPerNode)
-	if err != nil {
-		return err
-	}
-	defer releaseNode()
+	defer release()
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if err := c.disk(at.Node).DeleteSnapshot(ctx, at.ID); err != nil {

@@ -156,16 +156,11 @@ func (c *controller) charge(ctx context.Context, s *store.Snapshot, snap *snapsh
 func (c *controller) request(
 	ctx context.Context, s *store.Snapshot, snap *snapshots.Snapshot, v *corev1.PersistentVolume, at snapshots.Place,
 ) (volumedata.Snapshot, error) {
-	releaseNamespace, err := c.byNamespace.acquire(snap.Namespace, maxPerNamespace)
+	release, err := c.calls.acquire(snap.Namespace, at.Node)
 	if err != nil {
 		return volumedata.Snapshot{}, err
 	}
-	defer releaseNamespace()
-	releaseNode, err := c.byNode.acquire(at.Node, maxPerNode)
-	if err != nil {
-		return volumedata.Snapshot{}, err
-	}
-	defer releaseNode()
+	defer release()
 	volumes, err := store.List[*corev1.PersistentVolume](s, volumesResource, "")
 	if err != nil {
 		return volumedata.Snapshot{}, err

@@ -78,7 +78,7 @@ type controller struct {
 	nodes    Nodes
 	reported problems
 
-	byNamespace, byNode shares
+	calls shares
 }
 
 // New returns the controllers for the definitions, the snapshots, their claims, the contents and the nodes.
