@@ -246,7 +246,9 @@ func (r *recovery) requestRestore(ctx context.Context, e *backupcatalog.Entry) e
 	if err != nil {
 		return err
 	}
-	r.successors[originOf(e.Series)] = cmp.Or(r.successors[originOf(e.Series)], step.Target.Node)
+	if !r.isShunned(step.Target.Node) { // only this claim's pods may tolerate the taint
+		r.successors[originOf(e.Series)] = cmp.Or(r.successors[originOf(e.Series)], step.Target.Node)
+	}
 	_, err = r.Writer.Update(ctx, volume)
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -176,7 +177,23 @@ func TestPlanForDeletedVolume(t *testing.T) {
 	longID := strings.Repeat("a", 64)
 	onBoth := all(offered("x", "n1", "other"), offered("x", "n2", "other"))
 	limited := applied("limitranges", "metadata: {name: l}, spec: {limits: [{type: PersistentVolumeClaim, max: {storage: 1Mi}}]}")
+	excluded := all(
+		func(b *bed) {
+			b.create(&storagev1.StorageClass{
+				ObjectMeta: metav1.ObjectMeta{Name: "trusted"}, Provisioner: claims.LocalDriver,
+				AllowedTopologies: []corev1.TopologySelectorTerm{{
+					MatchLabelExpressions: []corev1.TopologySelectorLabelRequirement{{Key: "trusted", Values: []string{"yes"}}},
+				}},
+			})
+		},
+		edited(claimsResource, "data", func(c *corev1.PersistentVolumeClaim) { c.Spec.StorageClassName = new("trusted") }),
+		copied("v", "n2", points.Volume, ""),
+	)
+	acceptsN2 := claimTo("v@n2")
+	acceptsN2.Node = "n2"
 	checkPlans(t, []planCase{
+		{"the class keeps the node out", excluded, claimTo("v@n2"), refused, "--node n2"},
+		{"a person accepts that node", excluded, acceptsN2, "data=v@n2", ""},
 		{"the trash is newer than the backup", all(backup("data"), deleted), claimTo(""), "data=v@n1", ""},
 		{"retained data", all(retained, purged("v")), claimTo(""), "data=v@n1", ""},
 		{"a released volume", all(released, retained), claimTo(""), "data=v@n1", ""},
@@ -264,6 +281,13 @@ func TestPlanForClaimsOfOnePod(t *testing.T) {
 	lost := all(saved, removed("nodes", "n1"))
 	logsOnN2 := edited(volumesResource, "l", func(v *corev1.PersistentVolume) { v.Spec.NodeAffinity = claims.OnHost("n2") })
 	last := namespaceTo(points.LastBackup)
+	onlyDataTolerates := all(bound("logs", "l"), deployed("data"),
+		edited("deployments.apps", "db", func(d *appsv1.Deployment) {
+			d.Spec.Template.Spec.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
+		}),
+		backup("data", "logs"), removed("nodes", "n1"), joined("n3", 90000),
+		edited("nodes", "n3", func(n *corev1.Node) { n.Spec.Taints = []corev1.Taint{{Key: "a", Effect: corev1.TaintEffectNoExecute}} }),
+	)
 	checkPlans(t, []planCase{
 		{"room for the present data of both", all(saved, room("n1", 3300)), last, "data=1@n1 replacing logs=2@n1 replacing", ""},
 		{"room for each, but not for both", all(saved, room("n1", 3000)), last, refused, "could not be kept"},
@@ -271,6 +295,7 @@ func TestPlanForClaimsOfOnePod(t *testing.T) {
 			"data=1@n1 replacing", "claim logs of deployment/db keeps"},
 		{"the point lacks one claim", all(bound("logs", "l"), deployed("data", "logs"), backup("logs"), updated), last,
 			"logs=1@n1 replacing ~login ~db", "earlier version than the data of claim data"},
+		{"no unrelated claim follows to a tainted node", onlyDataTolerates, last, "data=1@n3 logs=2@n2", ""},
 		{"the second follows the first", all(lost, joined("n3", 20001)), last, "data=1@n3 logs=2@n3", ""},
 		{"no node has room for both", all(lost, room("n2", 1500), joined("n3", 1400)), last, "data=1@n2 logs=2@n3", "may be unable to run"},
 		{"no room for the second", all(lost, room("n2", 1500)), last, refused, "no node"},

@@ -3,6 +3,7 @@ package restoreplan
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -63,8 +64,25 @@ func planStep(ctx context.Context, p *planner, step *restorerecord.Step) error {
 	case points.Snapshot:
 		return planSnapshot(ctx, p, step)
 	default:
-		return planUndelete(ctx, p, step)
+		if err := planUndelete(ctx, p, step); err != nil {
+			return err
+		}
+		return checkUndeleteNode(ctx, p, step.Target)
 	}
+}
+
+// checkUndeleteNode refuses to bring a claim back on a node that its class keeps out, unless a person has named that node. The claim's
+// pods would follow it with their Secrets.
+func checkUndeleteNode(ctx context.Context, p *planner, t transfers.Target) error {
+	if p.Node == t.Node {
+		return nil
+	}
+	err := transfers.CheckClass(ctx, p.ops, t)
+	if _, refused := errors.AsType[*transfers.Refusal](err); refused {
+		return transfers.Refuse(transfers.WrongNode, "the data of claim %s are on node %s, which is not in the allowedTopologies of its "+
+			"class: choose another point, or accept that node with --node %[2]s", t.Claim.Name, t.Node)
+	}
+	return err
 }
 
 // findBackup checks that the repository has a backup, and adds its warnings to the plan.
@@ -92,7 +110,7 @@ func planBackup(ctx context.Context, p *planner, step *restorerecord.Step) error
 	}
 	preferred := successorOf(ctx, p, c)
 	for _, earlier := range p.plan.Steps { // pods that no template describes may need the claims of one node together
-		if earlier.Copy.Node == c.Node {
+		if earlier.Copy.Node == c.Node && !isShunned(p, earlier.Target.Node) { // only the other claim's pods may tolerate the taint
 			preferred = earlier.Target.Node
 		}
 	}
@@ -115,7 +133,8 @@ func successorOf(ctx context.Context, p *planner, c points.Copy) string {
 	}
 	point, _ := points.History{Points: p.History.Points}.Named(c.ID) // an unrecorded backup is in no point
 	for _, other := range point.Copies {
-		if _, pv, err := p.ops.Local(ctx, other.Claim); err == nil && other.Node == c.Node && claims.Home(pv) != c.Node {
+		_, pv, err := p.ops.Local(ctx, other.Claim)
+		if err == nil && other.Node == c.Node && claims.Home(pv) != c.Node && !isShunned(p, claims.Home(pv)) {
 			return claims.Home(pv)
 		}
 	}
@@ -170,7 +189,7 @@ func checkLostClass(p *planner, t *transfers.Target, from string) error {
 		return err
 	}
 	if !p.exists(t.Claim.Name) {
-		p.ops.Warn("claim %s gets the class %s: to keep the allowedTopologies of another class, create the claim first",
+		p.ops.Warn("claim %s gets the class %s: for the allowedTopologies of another class, create it yourself from the snapshot",
 			t.Claim.Name, claims.LocalClass)
 	}
 	n, exists := p.State.Lookup(api.Key{Resource: "nodes", Name: t.Node}).(*corev1.Node)
