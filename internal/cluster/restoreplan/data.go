@@ -74,13 +74,15 @@ func planStep(ctx context.Context, p *planner, step *restorerecord.Step) error {
 // checkUndeleteNode refuses to bring a claim back on a node that its class keeps out, unless a person has named that node. The claim's
 // pods would follow it with their Secrets.
 func checkUndeleteNode(ctx context.Context, p *planner, t transfers.Target) error {
-	if p.Node == t.Node {
+	_, present, err := p.ops.Local(ctx, t.Claim.Name)
+	isThereAlready := err == nil && claims.Home(present) == t.Node
+	if p.Node == t.Node || isThereAlready {
 		return nil
 	}
-	err := transfers.CheckClass(ctx, p.ops, t)
+	err = transfers.CheckClass(ctx, p.ops, t)
 	if _, refused := errors.AsType[*transfers.Refusal](err); refused {
 		return transfers.Refuse(transfers.WrongNode, "the data of claim %s are on node %s, which is not in the allowedTopologies of its "+
-			"class: choose another point, or accept that node with --node %[2]s", t.Claim.Name, t.Node)
+			"class: choose another point, or accept that node by restoring pvc/%[1]s alone with --node %[2]s", t.Claim.Name, t.Node)
 	}
 	return err
 }

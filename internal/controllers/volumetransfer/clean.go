@@ -1,6 +1,7 @@
 package volumetransfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -54,14 +55,19 @@ func (c *controller) clean(ctx context.Context, s *store.Snapshot, v *volume) er
 	}
 	var cleaned []string
 	var failed error
+	var waiting error
 	for _, node := range claims.FormerCopies(v) {
-		if err := c.discard(ctx, s, node, v); err != nil {
+		switch err := c.discard(ctx, s, node, v); {
+		case errors.Is(err, errWaiting):
+			waiting = err
+		case err != nil:
 			failed = errors.Join(failed, err)
-			continue
+		default:
+			cleaned = append(cleaned, node)
 		}
-		cleaned = append(cleaned, node)
 	}
-	return errors.Join(failed, c.record(ctx, v, func(v *volume) *volume { return withoutCopies(v, cleaned) }))
+	failed = errors.Join(failed, c.record(ctx, v, func(v *volume) *volume { return withoutCopies(v, cleaned) }))
+	return cmp.Or(failed, waiting)
 }
 
 // withoutCopies returns a copy of v that no longer lists the given nodes, unless they have got a role again.

@@ -86,7 +86,8 @@ func (x nodeFit) explainSplitClaims(f *Finding) {
 
 // mayHold reports whether the administrator trusts a node with the data of the volumes that are on other nodes.
 func (x nodeFit) mayHold(n *corev1.Node, volumes []*corev1.PersistentVolume) bool {
-	return !placement.Shunned(n) && !slices.ContainsFunc(volumes, func(v *corev1.PersistentVolume) bool {
+	isShunned := placement.Shunned(n) && placement.Untolerated(n, x.pod.Spec.Tolerations) != nil
+	return !isShunned && !slices.ContainsFunc(volumes, func(v *corev1.PersistentVolume) bool {
 		class := get[*storagev1.StorageClass](x.search, keyOf(storageClasses, "", v.Spec.StorageClassName))
 		return claims.Home(v) != n.Name && class != nil && !claims.InTopology(class.AllowedTopologies, n)
 	})

@@ -198,5 +198,8 @@ func createDirs(c nodeconfig.Config) error {
 	if err != nil || info.Mode().Perm() == 0o700 { // chmod would fail on a read-only disk
 		return err
 	}
-	return os.Chmod(c.DataDir, 0o700)
+	if err := os.Chmod(c.DataDir, 0o700); err != nil {
+		return fmt.Errorf("close data-dir to other users: %w; choose a directory on a file system with permissions", err)
+	}
+	return nil
 }

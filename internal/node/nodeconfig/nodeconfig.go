@@ -114,7 +114,7 @@ func (c *Config) Flags(f *pflag.FlagSet) {
 	f.StringSliceVar(&c.NodeLabels, "node-labels", nil, "labels (KEY=VALUE) with which the Node is created; an existing Node keeps its own")
 	f.StringSliceVar(&c.NodeTaints, "node-taints", nil,
 		"taints (KEY[=VALUE]:EFFECT) with which the Node is created; an existing Node keeps its own")
-	f.StringVar(&c.DataDir, "data-dir", defaultDataDir, "directory for images, pods and the node's identity")
+	f.StringVar(&c.DataDir, "data-dir", defaultDataDir, "noded's own directory for images, pods and its key; it gets the mode 0700")
 	f.StringVar(&c.RunDir, "run-dir", defaultRunDir, "directory for sockets and mounts, which need not survive a reboot")
 	f.StringVar(&c.LogDir, "log-dir", defaultLogDir, "directory for the pods' logs")
 	f.StringVar(&c.EndedLogsMaxAge, "ended-logs-max-age", "168h",

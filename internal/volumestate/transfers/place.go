@@ -88,7 +88,7 @@ func (d Demand) errNoNode() error {
 		return Refuse(NoRoom, "no node that suits pod %s has %s free for volumes", d.Pods[0].Name, size)
 	case len(d.Topologies) > 0:
 		return Refuse(NoRoom, "no node in the allowedTopologies of the claim's class is ready, untainted and able to hold %s: "+
-			"`wherry get storageclass -o yaml` shows the labels that a node needs, and --node overrides them", size)
+			"give a node the labels that `wherry get storageclass -o yaml` shows", size)
 	case d.Replicated:
 		return Refuse(NoRoom, "no node that is ready and untainted has %s free and can hold replicated volumes: "+
 			"`wherry doctor` on a node says what that node lacks", size)
