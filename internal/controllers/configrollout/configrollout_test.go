@@ -150,11 +150,11 @@ func TestRolloutOnConfig(t *testing.T) {
 				}
 			}
 			for _, in := range c.Inputs[1:] {
-				snap := st.Mem().Snapshot()
-				for name, want := range map[string][]reconcile.Key{"key": {{Namespace: "default", Name: "web"}}, "login": nil} {
-					r, ok := snap.Get(api.Key{Resource: "secrets", Namespace: "default", Name: name})
-					if got := in.Keys(store.Event{New: r}, snap); !ok || in.Resource == "secrets" && !slices.Equal(got, want) {
-						t.Errorf("a change of Secret %s concerns %v, want %v", name, got, want)
+				both := []reconcile.Key{{Namespace: "default", Name: "plain"}, {Namespace: "default", Name: "web"}}
+				for namespace, want := range map[string][]reconcile.Key{"default": both, "other": nil} {
+					changed := &api.Record{Key: api.Key{Resource: in.Resource, Namespace: namespace, Name: "key"}}
+					if got := in.Keys(store.Event{New: changed}, st.Mem().Snapshot()); !slices.Equal(got, want) {
+						t.Errorf("a change of %s in %s concerns %v, want %v", in.Resource, namespace, got, want)
 					}
 				}
 			}
