@@ -131,7 +131,9 @@ func OpensIfDeleted(c *networkingv1.IngressClass) bool {
 }
 
 // HasClass reports whether an Ingress names a class, or gets it as the default.
-func HasClass(ing *networkingv1.Ingress, c *networkingv1.IngressClass) bool { return isMeant(c, classOf(ing)) }
+func HasClass(ing *networkingv1.Ingress, c *networkingv1.IngressClass) bool {
+	return isMeant(c, classOf(ing))
+}
 
 // sharing returns a Problem for each class but the first that nothing sets apart at the default entrance. People have two classes
 // to keep the LAN's applications off the Internet. The built-in names count as one class, if any of the served Ingresses has one.
