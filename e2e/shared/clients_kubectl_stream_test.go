@@ -110,8 +110,9 @@ func forwards(k *shell) {
 			"apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {selector: {app: web}, ports: [{name: http, port: "+
 			"80, targetPort: http}]}\n")
 	k.does("$K apply -f web.yaml && $K rollout status deploy/web --timeout=230s", "rolled out")
+	// ask runs in a subshell: if the connection has already been closed, printf gets SIGPIPE, which would end the script.
 	const get = ` p=$!; until port=$(sed -n 's/^Forwarding from 127.0.0.1:\([0-9]*\) .*/\1/p' said) && [ "$port" ]; do sleep .1; done
-ask() { exec 3<>/dev/tcp/127.0.0.1/$1; printf 'GET /hostname HTTP/1.0\r\n\r\n' >&3; cat <&3; exec 3>&-; }
+ask() (exec 3<>/dev/tcp/127.0.0.1/$1; printf 'GET /hostname HTTP/1.0\r\n\r\n' >&3; cat <&3)
 `
 	k.both("rm -f said; touch said; $K port-forward deploy/web :8080 > said 2>&1 &"+get+"ask $port; ask $port; kill $p", 0,
 		"200 OK", "\nweb-")
