@@ -18,6 +18,8 @@ const (
 	slowTest = 10 * time.Second
 	// maxListed limits the names in one line.
 	maxListed = 6
+	// maxRepeated is how many lines of the first failure's output are repeated before the totals.
+	maxRepeated = 12
 )
 
 // An event is a line of `go test -json`; see `go doc test2json`.
@@ -41,6 +43,8 @@ type progress struct {
 	packages int
 	tests    map[string]int // the top-level tests, by their last action
 	failures []string
+	// firstFailure has the first lines of the first failed test. The end of a long log is often all that a reader sees.
+	firstFailure []string
 }
 
 // packageRun is a package whose tests have not ended.
@@ -126,6 +130,10 @@ func (p *progress) endTestLocked(pkg string, run *packageRun, e event) {
 	case e.Action == "fail":
 		run.hasFailed = true
 		p.failures = append(p.failures, name)
+		if p.firstFailure == nil {
+			lines := slices.Collect(strings.Lines(output))
+			p.firstFailure = append([]string{"the output of " + name + " begins:\n"}, lines[:min(len(lines), maxRepeated)]...)
+		}
 		p.writeLocked(output)
 		p.statusLocked("FAIL", fmt.Sprintf("%s (%.0fs)", name, e.Elapsed))
 	case e.Action == "skip":
@@ -214,7 +222,7 @@ func (p *progress) printTotals(title string, r result) {
 	case r == failed:
 		line += "; a check or a build has failed, see above"
 	}
-	p.writeLocked(line + "\n")
+	p.writeLocked(strings.Join(p.firstFailure, "") + line + "\n")
 }
 
 func (p *progress) statusLocked(status, text string) {

@@ -33,7 +33,7 @@ func TestProgress(t *testing.T) {
 			lines: []any{out("TestA/x", "=== RUN   TestA/x"), out("TestB", "noise"), out("TestA/x", "got 1"), did("fail", "TestA/x"),
 				did("fail", "TestA"), did("pass", "TestB"), did("fail", "")},
 			result: failed,
-			want: "got 1\nFAIL  internal/a.TestA (0s)\nFAIL  internal/a\n" +
+			want: "got 1\nFAIL  internal/a.TestA (0s)\nFAIL  internal/a\nthe output of internal/a.TestA begins:\ngot 1\n" +
 				"make test FAILED: 1 packages; 1 tests passed, 0 skipped, 1 failed: internal/a.TestA\n",
 		},
 		{
