@@ -60,7 +60,8 @@ type Input struct {
 	// including kinds that are added later.
 	Resource string
 	// Keys returns the keys to reconcile after a change; nil means the object's own key. At the
-	// start, Keys is called for every existing record, with an event without Old.
+	// start, Keys is called for every existing record, with an event without Old. Changes come in order
+	// within a namespace, but not across namespaces, and s can be newer than e.
 	Keys func(e store.Event, s *store.Snapshot) []Key
 }
 
@@ -157,6 +158,7 @@ func (c Controller) follow(ctx context.Context, src Source, q *queue, log *slog.
 	defer w.Stop()
 	var kinds *api.Kinds
 	seen := map[string]bool{}
+	var pending backlog
 	for {
 		if now := snap.Codec().Kinds(); len(every) > 0 && now != kinds {
 			kinds = now
@@ -169,18 +171,24 @@ func (c Controller) follow(ctx context.Context, src Source, q *queue, log *slog.
 				}
 			}
 		}
-		events, err := next(ctx, w, snap.Codec().Catalog(), kinds)
-		if err != nil {
+		if pending.empty() {
+			events, err := next(ctx, w, snap.Codec().Catalog(), kinds)
+			if err != nil {
+				return err
+			}
+			pending.add(events)
+		}
+		if err := pending.catchUp(ctx, w); err != nil {
 			return err
 		}
 		if snap, err = src.Snapshot(ctx, store.At{Level: store.Any}); err != nil {
 			return err
 		}
-		for _, e := range events {
+		pending.round(func(e store.Event) {
 			for _, in := range inputs[e.Key().Resource] {
 				q.addAll(in.keys(e, snap, log))
 			}
-		}
+		})
 	}
 }
 
