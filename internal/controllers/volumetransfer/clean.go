@@ -89,13 +89,9 @@ func (c *controller) discard(ctx context.Context, s *store.Snapshot, node string
 	if claims.Replicated(v) || claims.TransferOf(v).Kind == claims.Unreplicate {
 		suffix = claims.ReplicaSuffix
 	}
-	if !c.cleanups.acquire(nodePair{node, node}) {
-		return errWaiting
-	}
-	defer c.cleanups.release(nodePair{node, node})
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	return c.node(node).Discard(ctx, claims.Renamed(v, suffix))
+	return c.call(ctx, node, callTimeout, func(ctx context.Context, d disk) error {
+		return d.Discard(ctx, claims.Renamed(v, suffix))
+	})
 }
 
 // checkHome returns an error if the data of a volume are missing on its node, so that a copy may be the
@@ -106,11 +102,6 @@ func (c *controller) checkHome(ctx context.Context, v *volume) error {
 	if v.DeletionTimestamp != nil || neverUsed || claims.Replicated(v) {
 		return nil
 	}
-	home := nodePair{claims.Home(v), claims.Home(v)}
-	if !c.cleanups.acquire(home) {
-		return errWaiting
-	}
-	defer c.cleanups.release(home)
 	found, err := c.look(ctx, claims.Home(v), v.Name, callTimeout)
 	if err != nil || found != volumedata.Absent {
 		return err

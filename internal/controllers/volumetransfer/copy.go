@@ -58,7 +58,11 @@ func (c *controller) moveWithoutSource(ctx context.Context, v *volume, missing e
 		return nil
 	}
 	to := claims.LocalNode(v)
-	if found, err := c.look(ctx, to, v.Name, callTimeout); err != nil || found != volumedata.Present {
+	found, err := c.look(ctx, to, v.Name, callTimeout)
+	if errors.Is(err, errWaiting) {
+		return err
+	}
+	if err != nil || found != volumedata.Present {
 		if claims.HoldOf(v).Unsettled() { // the search for the data waits for the end of the move
 			return finalError{missing}
 		}
@@ -74,7 +78,10 @@ func (c *controller) moveWithoutSource(ctx context.Context, v *volume, missing e
 func (c *controller) clone(ctx context.Context, s *store.Snapshot, o observation) (change, error) {
 	v := o.volume
 	// A former leader may have finished the copy, and the source may be gone since.
-	if found, err := c.look(ctx, claims.Home(v), v.Name, callTimeout); err == nil && found == volumedata.Present {
+	switch found, err := c.look(ctx, claims.Home(v), v.Name, callTimeout); {
+	case errors.Is(err, errWaiting):
+		return nil, err
+	case err == nil && found == volumedata.Present:
 		return claims.Advance, nil
 	}
 	if o.transfer.Content != "" {

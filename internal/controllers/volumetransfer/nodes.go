@@ -35,11 +35,22 @@ func disksOf(nodes Nodes) func(string) disk {
 	return func(name string) disk { return volumedata.Client{Name: name, Node: nodes.Client(name)} }
 }
 
-// look asks a node whether it has the data of a volume.
-func (c *controller) look(
-	ctx context.Context, node, volume string, timeout time.Duration,
-) (volumedata.Presence, error) {
+// call makes calls to a node that transfer no data. It returns errWaiting if too many workers are waiting for that node.
+func (c *controller) call(ctx context.Context, node string, timeout time.Duration, do func(context.Context, disk) error) error {
+	if !c.calls.acquire(nodePair{node, node}) {
+		return errWaiting
+	}
+	defer c.calls.release(nodePair{node, node})
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return c.node(node).Look(ctx, volume)
+	return do(ctx, c.node(node))
+}
+
+// look asks a node whether it has the data of a volume. It can return errWaiting.
+func (c *controller) look(ctx context.Context, node, volume string, timeout time.Duration) (found volumedata.Presence, err error) {
+	err = c.call(ctx, node, timeout, func(ctx context.Context, d disk) error {
+		found, err = d.Look(ctx, volume)
+		return err
+	})
+	return found, err
 }

@@ -8,7 +8,7 @@ import (
 // nodePair has the nodes of a copy, which may be the same. A revert has its node as both.
 type nodePair struct{ from, to string }
 
-// slots limits the running copies, reverts or cleanups, in the cluster and for each node. Two nodes run one copy between them.
+// slots limits the running copies, reverts or other calls, in the cluster and for each node. Two nodes run one copy between them.
 type slots struct {
 	limit, nodeLimit int
 

@@ -70,7 +70,12 @@ func (silentDisk) Discard(ctx context.Context, _ *volume) error {
 	return ctx.Err()
 }
 
-func TestSilentNodeHoldsFewWorkersInCleanups(t *testing.T) {
+func (silentDisk) Deleted(ctx context.Context) ([]corev1.PersistentVolume, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func TestSilentNodeHoldsFewWorkers(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newCluster(t).newSimulation(t)
 		w.create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "silent"}})
@@ -82,10 +87,15 @@ func TestSilentNodeHoldsFewWorkersInCleanups(t *testing.T) {
 		for i := range workers {
 			running.Go(func() {
 				var err error
-				if i%2 == 0 {
+				switch i % 4 {
+				case 0:
 					err = c.discard(t.Context(), w.snapshot(), "silent", v)
-				} else {
+				case 1:
 					err = c.checkHome(t.Context(), v)
+				case 2:
+					err = c.undelete(t.Context(), v)
+				default:
+					_, err = c.clone(t.Context(), w.snapshot(), observation{volume: v})
 				}
 				if errors.Is(err, errWaiting) {
 					waiting.Add(1)
@@ -93,8 +103,8 @@ func TestSilentNodeHoldsFewWorkersInCleanups(t *testing.T) {
 			})
 		}
 		running.Wait()
-		if held := workers - int(waiting.Load()); held != maxNodeCleanups {
-			t.Errorf("the node has held %d workers, want %d", held, maxNodeCleanups)
+		if held := workers - int(waiting.Load()); held != maxNodeCalls {
+			t.Errorf("the node has held %d workers, want %d", held, maxNodeCalls)
 		}
 	})
 }

@@ -51,8 +51,8 @@ const (
 	// Reverts have their own slots, so that the stopped pods of a rollback do not wait for copies.
 	maxReverts     = 8
 	maxNodeReverts = maxReverts / 2
-	// maxNodeCleanups limits the workers that wait for one node while they clean up former copies.
-	maxNodeCleanups = 2
+	// maxNodeCalls limits the workers that wait for one node in calls that transfer no data.
+	maxNodeCalls = 4
 	// copyTimeout limits one attempt to copy a volume.
 	copyTimeout = 24 * time.Hour
 	// pollInterval is how often a step that waits is looked at again.
@@ -69,14 +69,14 @@ type Writer interface {
 }
 
 type controller struct {
-	source   store.Reader
-	write    Writer
-	events   reconcile.Recorder
-	node     func(name string) disk
-	copies   slots
-	reverts  slots
-	cleanups slots
-	notes    notes
+	source  store.Reader
+	write   Writer
+	events  reconcile.Recorder
+	node    func(name string) disk
+	copies  slots
+	reverts slots
+	calls   slots
+	notes   notes
 }
 
 // New returns the controller.
@@ -95,13 +95,13 @@ func newController(
 	source store.Reader, w Writer, events reconcile.Recorder, node func(string) disk,
 ) *controller {
 	return &controller{
-		source:   source,
-		write:    w,
-		events:   events,
-		node:     node,
-		copies:   slots{limit: maxCopies, nodeLimit: maxNodeCopies},
-		reverts:  slots{limit: maxReverts, nodeLimit: maxNodeReverts},
-		cleanups: slots{limit: workers, nodeLimit: maxNodeCleanups},
+		source:  source,
+		write:   w,
+		events:  events,
+		node:    node,
+		copies:  slots{limit: maxCopies, nodeLimit: maxNodeCopies},
+		reverts: slots{limit: maxReverts, nodeLimit: maxNodeReverts},
+		calls:   slots{limit: workers, nodeLimit: maxNodeCalls},
 	}
 }
 
