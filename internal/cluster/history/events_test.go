@@ -137,6 +137,8 @@ func copied(volume, node string, form points.Form, suffix string) event {
 		ref := v.Spec.ClaimRef
 		stamp := claims.Stamp{Namespace: "shop", NamespaceUID: b.namespace, Claim: ref.Name, ClaimUID: ref.UID, Volume: volume, Node: node}
 		stamp.Images = []string{"db=db:1"}
+		stamp.Class = v.Spec.StorageClassName
+		stamp.Template = claims.TemplateDigest(v)
 		report := points.Report{Form: form, Handle: volume, Stamp: stamp.Sign([]byte(secret)), Suffix: suffix, Time: time.Now()}
 		disk := b.nodes[node]
 		disk.Copies = append(disk.Copies, volumedata.CopyProto(report))

@@ -228,6 +228,36 @@ func TestPlanForDeletedVolume(t *testing.T) {
 	})
 }
 
+func TestNodeCannotRewriteADeletedClaim(t *testing.T) {
+	forged := newClaim("data")
+	forged.Spec.StorageClassName = new("forged")
+	forged.Annotations = map[string]string{claims.BackupSchedule: "never"}
+	for _, tt := range []struct {
+		name string
+		lie  func(*corev1.PersistentVolume)
+	}{
+		{"another template", func(v *corev1.PersistentVolume) { *v = *claims.WithTemplate(v, forged) }},
+		{"no template", func(v *corev1.PersistentVolume) { delete(v.Annotations, claims.TemplateAnnotation) }},
+	} {
+		for _, point := range []string{"", "v@n1"} {
+			runWithData(t, tt.name+" "+point, func(b *bed) {
+				class := b.volume("v").Spec.StorageClassName
+				b.live(trashed("v"))
+				b.nodes["n1"].Deleted[0].Spec.StorageClassName = "forged"
+				tt.lie(b.nodes["n1"].Deleted[0])
+				plan, err := b.server.plan(b.Context(), b.user, claimTo(point))
+				b.no(err)
+				if got := plan.Steps[0].Target.Claim; claims.ClassOf(got) != class || len(got.Annotations) > 0 {
+					b.Errorf("the claim gets the class %q and the annotations %v, want %q and none", claims.ClassOf(got), got.Annotations, class)
+				}
+				if !strings.Contains(fmt.Sprint(plan.Warnings), "node n1 has lost or changed them") {
+					b.Errorf("the warnings are %q", plan.Warnings)
+				}
+			})
+		}
+	}
+}
+
 // A claim that was deleted while pods use it still has the newest data, which are in no point.
 func TestPlanForClaimThatIsBeingDeleted(t *testing.T) {
 	const endPods = "`wherry -n shop delete pod db-0`"

@@ -43,11 +43,11 @@ func planUndelete(ctx context.Context, p *planner, step *restorerecord.Step) err
 		return transfers.Refuse(transfers.Busy, "the name %s is in use on node %s: `wherry volume purge -n NAMESPACE %[1]s@%[3]s` "+
 			"moves retained data to the trash, where they get a name of their own", data.Name, claims.Home(other), data.Node)
 	}
-	step.Target = transfers.Target{Claim: claimFor(data, p.Namespace, step.Claim), Node: data.Node}
-	if present != nil {
-		if err := planReplacement(ctx, p, step, present); err != nil {
-			return err
-		}
+	step.Target = transfers.Target{Node: data.Node}
+	if present == nil {
+		step.Target.Claim = claimFor(p, data, step.Claim)
+	} else if err := planReplacement(ctx, p, step, present); err != nil {
+		return err
 	}
 	t := &step.Target
 	t.Claim.Spec.VolumeName = data.Name
@@ -86,19 +86,48 @@ func deletedData(ctx context.Context, p *planner, c points.Copy) (*transfers.Del
 	return data, nil
 }
 
-// claimFor returns the claim that the data had, or a bare claim that fits them if the name is another.
-func claimFor(data *transfers.Deleted, namespace, name string) *corev1.PersistentVolumeClaim {
+// claimFor returns the claim that the data had, or a bare claim that fits them if the name is another. The node describes that claim,
+// so claimFor accepts only a description that agrees with the data's stamp. Data without a stamp have been named by a person.
+func claimFor(p *planner, data *transfers.Deleted, name string) *corev1.PersistentVolumeClaim {
+	stamp, isStamped := stampOf(p, data)
 	former := claims.TemplateOf(&data.PersistentVolume)
-	if former != nil && former.Namespace == namespace && former.Name == name {
+	isSameName := former != nil && former.Namespace == p.Namespace && former.Name == name
+	isConfirmed := data.Released || stamp.Template == claims.TemplateDigest(&data.PersistentVolume)
+	switch {
+	case isSameName && isConfirmed:
 		return former
+	case isSameName && !isStamped:
+		p.ops.Warn("only node %s says which class, labels and annotations claim %s had: check them afterwards", data.Node, name)
+		return former
+	case !isConfirmed && stamp.Claim == name:
+		p.ops.Warn("claim %s gets no labels or annotations, because node %s has lost or changed them: apply its manifest afterwards",
+			name, data.Node)
 	}
-	claim := bareClaim(namespace, name, data.Spec.Capacity)
+	claim := bareClaim(p.Namespace, name, data.Spec.Capacity)
 	claim.Spec.VolumeMode = data.Spec.VolumeMode
 	if len(data.Spec.AccessModes) > 0 { // otherwise the description on the disk is lost
 		claim.Spec.AccessModes = data.Spec.AccessModes
 		claim.Spec.StorageClassName = new(data.Spec.StorageClassName)
 	}
+	if isStamped {
+		claim.Spec.StorageClassName = new(stamp.Class)
+	}
 	return claim
+}
+
+// stampOf returns the verified stamp of deleted data, and reports whether they have a stamp that describes their claim.
+func stampOf(p *planner, data *transfers.Deleted) (claims.Stamp, bool) {
+	for _, point := range p.History.Points {
+		for _, c := range point.Copies {
+			if c.Node != data.Node || c.Handle != data.Name {
+				continue
+			}
+			if stamp := claims.ParseStamp(c.Stamp); stamp.Template != "" {
+				return stamp, true
+			}
+		}
+	}
+	return claims.Stamp{}, false
 }
 
 // planReplacement lets an undelete replace a claim by a copy of that claim.

@@ -36,7 +36,9 @@ func (c *controller) volume(ctx context.Context, s *store.Snapshot, v *corev1.Pe
 	case claim.Spec.VolumeName == "":
 		return nil // the claim's reconciliation completes the binding
 	case claim.Spec.VolumeName == v.Name:
-		if next := claims.WithTemplate(v, claim); next != v {
+		// Package volumestamp updates a signed template, in one write with its stamp.
+		isSigned := metav1.HasAnnotation(v.ObjectMeta, claims.StampAnnotation) && !claims.ForPod(claim)
+		if next := claims.WithTemplate(v, claim); next != v && !isSigned {
 			_, err := c.write.Update(ctx, next)
 			return apierr.IgnoreNotFound(err) // the update triggers another round
 		}

@@ -55,7 +55,11 @@ func New(w reconcile.Writer, events reconcile.Recorder, nodes Nodes, lineage Lin
 		{
 			Name:      Identity.Name,
 			Reconcile: sign.reconcile,
-			Inputs:    []reconcile.Input{{Resource: volumesResource}, {Resource: "pods", Keys: podChanged}},
+			Inputs: []reconcile.Input{
+				{Resource: volumesResource},
+				{Resource: claimsResource, Keys: claimChanged},
+				{Resource: "pods", Keys: podChanged},
+			},
 		},
 		{
 			Name:      "volume-search",
@@ -67,6 +71,14 @@ func New(w reconcile.Writer, events reconcile.Recorder, nodes Nodes, lineage Lin
 			},
 		},
 	}
+}
+
+// claimChanged returns the volume of a claim.
+func claimChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
+	if claim := findClaim(s, e.Key().Namespace, e.Key().Name); claim != nil && claim.Spec.VolumeName != "" {
+		return []reconcile.Key{{Name: claim.Spec.VolumeName}}
+	}
+	return nil
 }
 
 // podChanged returns the volumes of a pod that is, or was, on a node.
@@ -141,7 +153,8 @@ func (c signer) reconcile(ctx context.Context, s *store.Snapshot, key reconcile.
 	if err != nil || len(lineage.Key) == 0 {
 		return 0, err
 	}
-	next := signed(v, observation{lineage: lineage, revision: s.Revision(), namespace: namespace.GetUID(), pods: usersOf(s, v)})
+	o := observation{lineage: lineage, revision: s.Revision(), namespace: namespace.GetUID(), claim: claim, pods: usersOf(s, v)}
+	next := signed(v, o)
 	if reflect.DeepEqual(next.Annotations, v.Annotations) {
 		return 0, nil
 	}
@@ -171,10 +184,11 @@ type observation struct {
 	lineage   points.Lineage
 	revision  uint64
 	namespace types.UID
+	claim     *corev1.PersistentVolumeClaim
 	pods      []*corev1.Pod
 }
 
-// signed returns a copy of a settled volume with a current stamp, and without a hold that is no longer needed.
+// signed returns a copy of a settled volume with a current stamp and template, and without a hold that is no longer needed.
 func signed(v *volume, o observation) *volume {
 	ref := v.Spec.ClaimRef
 	next := v.DeepCopy()
@@ -215,8 +229,12 @@ func signed(v *volume, o observation) *volume {
 	}
 	if stamp.Sign(o.lineage.Key) != v.Annotations[claims.StampAnnotation] {
 		stamp.Generation = max(o.revision, o.lineage.Rewound, former.Generation+1)
-		metav1.SetMetaDataAnnotation(&next.ObjectMeta, claims.StampAnnotation, stamp.Sign(o.lineage.Key))
 	}
+	// The claim's description says nothing about the data, so it begins no generation.
+	next = claims.WithTemplate(next, o.claim)
+	stamp.Class = claims.ClassOf(o.claim)
+	stamp.Template = claims.TemplateDigest(next)
+	metav1.SetMetaDataAnnotation(&next.ObjectMeta, claims.StampAnnotation, stamp.Sign(o.lineage.Key))
 	return next
 }
 

@@ -176,6 +176,21 @@ func TestStamps(t *testing.T) {
 			b.Errorf("after %+v comes %+v", before, got)
 		}
 	})
+	run(t, "a changed claim is signed in the same generation", func(b *bed) {
+		before := b.stamp()
+		claim := findClaim(b.snapshot(), "default", "data").DeepCopy()
+		claim.Labels = map[string]string{"tier": "db"}
+		_, err := b.admin.Update(b.Context(), claim)
+		b.no(err)
+		b.round()
+		got := b.stamp()
+		if got.Generation != before.Generation || got.Class != claims.LocalClass || got.Template != claims.TemplateDigest(b.volume()) {
+			b.Errorf("after %+v comes %+v", before, got)
+		}
+		if labels := claims.TemplateOf(b.volume()).Labels; labels["tier"] != "db" {
+			b.Errorf("the template has the labels %v", labels)
+		}
+	})
 	run(t, "the target of a move gets its stamp only at the end", func(b *bed) {
 		moving, err := claims.Begin(b.volume(), "n2", claims.Transfer{Kind: claims.Move})
 		b.no(err)

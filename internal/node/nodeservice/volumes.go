@@ -108,7 +108,7 @@ func (v Volumes) ListCopies(_ *internalv1.ListCopiesRequest, stream internalv1.N
 
 func describeCopy(r points.Report) listEntry {
 	return listEntry{
-		namespace: claims.StampedNamespace(r.Stamp),
+		namespace: claims.ParseStamp(r.Stamp).Namespace,
 		bytes:     proto.Size(volumedata.CopyProto(r)),
 		isTrash:   r.Form == points.Trash,
 	}

@@ -38,6 +38,9 @@ type Stamp struct {
 	Volume       string    `json:"volume"`
 	Node         string    `json:"node"`
 	Replicated   bool      `json:"replicated,omitempty"`
+	// Class is the claim's StorageClass, and Template the TemplateDigest of the volume. An undelete creates the claim from them.
+	Class    string `json:"class,omitempty"`
+	Template string `json:"template,omitempty"`
 	// Directory is set instead of Claim for a directory of the node that a restore has replaced. Volume is then the ID of that step.
 	Directory string `json:"directory,omitempty"`
 	// Origin is the ID of the last transfer that has given the volume its data.
@@ -90,14 +93,14 @@ func VerifyStamp(key []byte, signed string) (Stamp, bool) {
 	return s, true
 }
 
-// StampedNamespace returns the namespace that a stamp names, or "". It does not verify the stamp, for which a node has no key.
-func StampedNamespace(signed string) string {
+// ParseStamp returns the stamp in a text without verifying it, for which a node has no key. The result is zero if there is no stamp.
+func ParseStamp(signed string) Stamp {
 	_, text, _ := strings.Cut(signed, " ")
 	var s Stamp
 	if json.Unmarshal([]byte(text), &s) != nil {
-		return ""
+		return Stamp{}
 	}
-	return s.Namespace
+	return s
 }
 
 // StampOf is VerifyStamp for the stamp of a volume.
@@ -185,12 +188,4 @@ func WithoutContainers(all, others []string) []string {
 func sameContainer(entries []string, entry string) []string {
 	container, _ := SplitImage(entry)
 	return slices.DeleteFunc(slices.Clone(entries), func(other string) bool { return !strings.HasPrefix(other, container+"=") })
-}
-
-// StampedClaim returns the claim's name in the stamp of a volume, without verifying it. It is for the nodes, which lack the key.
-func StampedClaim(v *corev1.PersistentVolume) string {
-	_, text, _ := strings.Cut(v.Annotations[StampAnnotation], " ")
-	var s Stamp
-	_ = json.Unmarshal([]byte(text), &s) // the name is empty if there is no stamp
-	return s.Claim
 }

@@ -1,6 +1,8 @@
 package claims
 
 import (
+	"crypto/sha256"
+	"encoding/base64"
 	"encoding/json"
 	"maps"
 	"slices"
@@ -147,6 +149,12 @@ func TemplateOf(v *corev1.PersistentVolume) *corev1.PersistentVolumeClaim {
 		return nil
 	}
 	return Template(&c) // a node may have written the text
+}
+
+// TemplateDigest identifies the text of a volume's template, which may be missing.
+func TemplateDigest(v *corev1.PersistentVolume) string {
+	sum := sha256.Sum256([]byte(v.Annotations[TemplateAnnotation]))
+	return base64.RawStdEncoding.EncodeToString(sum[:])
 }
 
 // Description returns what a node stores beside the data of a volume, so that they can be identified and

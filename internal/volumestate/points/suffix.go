@@ -15,7 +15,7 @@ func ClaimOf(about *corev1.PersistentVolume) (claim, suffix string) {
 	if about.Spec.ClaimRef != nil {
 		claim = about.Spec.ClaimRef.Name
 	}
-	if claim != claims.StampedClaim(about) {
+	if claim != claims.ParseStamp(about.Annotations[claims.StampAnnotation]).Claim {
 		claim, suffix = CutSuffix(claim)
 	}
 	if metav1.HasAnnotation(about.ObjectMeta, claims.Replaced) {
