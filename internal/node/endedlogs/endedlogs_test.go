@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/testing/protocmp"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -135,7 +136,7 @@ func (b *bed) add(namespace string, size int, names ...string) {
 
 func (b *bed) list(namespace string, r *wherryv1.ListEndedPodsRequest, undeleted ...string) *internalv1.NodeListEndedPodsResponse {
 	b.t.Helper()
-	answer, err := b.List(&internalv1.NodeListEndedPodsRequest{NamespaceUid: namespace, Request: r}, undeleted)
+	answer, err := b.List(b.t.Context(), &internalv1.NodeListEndedPodsRequest{NamespaceUid: namespace, Request: r}, undeleted)
 	b.check(err)
 	return answer
 }
@@ -370,6 +371,40 @@ func TestPodIsListedBeforeItsLogsHaveMoved(t *testing.T) {
 		b.Keep(dir)
 		if len(b.leaving) > 0 {
 			t.Errorf("after Keep, the store remembers %v", b.leaving)
+		}
+	})
+}
+
+func TestLargePodsHaveSmallDescriptions(t *testing.T) {
+	inBed(t, 1<<30, func(b *bed) {
+		const pods = 30
+		long := strings.Repeat("x", 16*kib)
+		for i := range pods {
+			pod := podOf("a", fmt.Sprint("p", i))
+			pod.OwnerReferences[0].Name = strings.Repeat(long, 8)
+			pod.Annotations = map[string]string{"kubectl.kubernetes.io/default-container": strings.Repeat(long, 8)}
+			pod.Labels = map[string]string{}
+			for j := range 5000 {
+				pod.Labels[fmt.Sprint("label-", j)] = "value"
+			}
+			var logs []string
+			for j := range endedpods.MaxContainers + 1 {
+				pod.Spec.Containers = append(pod.Spec.Containers, corev1.Container{Name: fmt.Sprint("c", j), Image: long})
+				logs = append(logs, fmt.Sprintf("c%d/0.log", j))
+			}
+			dir := b.started(pod, 0, logs...)
+			time.Sleep(time.Second)
+			b.Ended(dir, pod, &pod.Status, true)
+			info, err := os.Stat(filepath.Join(dir, recordFile))
+			b.check(err)
+			if info.Size() > 64*kib {
+				b.t.Fatalf("the record has %d bytes", info.Size())
+			}
+			b.Keep(dir)
+		}
+		got := b.list("a", nil)
+		if size := proto.Size(got); size > maxListBytes+kib || !got.GetMore() || got.GetPods()[0].GetName() != fmt.Sprint("p", pods-1) {
+			b.t.Errorf("the list has %d bytes and %d pods, and more is %t", size, len(got.GetPods()), got.GetMore())
 		}
 	})
 }

@@ -2,12 +2,14 @@ package endedlogs
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"k8s.io/apimachinery/pkg/labels"
 
@@ -19,9 +21,14 @@ import (
 	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
 )
 
+// maxListBytes limits the descriptions that one call of List holds. A namespace can make hundreds of calls at once.
+const maxListBytes = 256 << 10
+
 // List returns the pods that match a request. undeleted has the log directories of the pods that have ended but
 // are still in the API.
-func (s *Store) List(r *internalv1.NodeListEndedPodsRequest, undeleted []string) (*internalv1.NodeListEndedPodsResponse, error) {
+func (s *Store) List(
+	ctx context.Context, r *internalv1.NodeListEndedPodsRequest, undeleted []string,
+) (*internalv1.NodeListEndedPodsResponse, error) {
 	want := r.GetRequest()
 	selector, err := labels.Parse(want.GetLabelSelector())
 	if err != nil {
@@ -31,7 +38,11 @@ func (s *Store) List(r *internalv1.NodeListEndedPodsRequest, undeleted []string)
 	defer s.moving.RUnlock()
 	var pods []*wherryv1.EndedPod
 	seen := map[string]bool{} // a pod may be deleted meanwhile
+	bytes := 0
 	for _, dir := range s.dirs(r.GetNamespaceUid(), "", undeleted) {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
 		rec, err := readRecord(dir)
 		if err != nil || seen[rec.UID] || rec.NamespaceUID != r.GetNamespaceUid() {
 			continue // also if the logs have just been removed, or a power failure has damaged the record
@@ -40,14 +51,20 @@ func (s *Store) List(r *internalv1.NodeListEndedPodsRequest, undeleted []string)
 		if !rec.matches(want, selector) {
 			continue
 		}
-		if pod := rec.describe(dir); len(pod.GetContainers()) > 0 {
-			pods = append(pods, pod)
+		pod := rec.describe(dir)
+		if len(pod.GetContainers()) == 0 {
+			continue
 		}
+		bytes += proto.Size(pod)
+		if bytes > maxListBytes {
+			break
+		}
+		pods = append(pods, pod)
 	}
 	slices.SortStableFunc(pods, endedpods.NewestFirst)
 	return &internalv1.NodeListEndedPodsResponse{
 		Pods: pods[:min(len(pods), endedpods.MaxPerNode)],
-		More: len(pods) > endedpods.MaxPerNode,
+		More: len(pods) > endedpods.MaxPerNode || bytes > maxListBytes,
 	}, nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,9 +15,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
 )
 
@@ -25,6 +28,9 @@ const recordFile = "pod.json"
 
 // deleted is the reason of a pod that was deleted before it had ended by itself.
 const deleted = "Deleted"
+
+// maxLabels limits the labels in a record.
+const maxLabels = 100
 
 // record describes the pod to which a log directory belongs.
 type record struct {
@@ -59,7 +65,28 @@ func readRecord(dir string) (*record, error) {
 	return r, nil
 }
 
+// limit cuts the parts of a record that the pod's author can make as large as the pod, because each list reads all records.
+func (r *record) limit() {
+	if len(r.Labels) > maxLabels {
+		first := map[string]string{}
+		for _, key := range slices.Sorted(maps.Keys(r.Labels))[:maxLabels] {
+			first[key] = r.Labels[key]
+		}
+		r.Labels = first
+	}
+	for i, workload := range r.Workloads {
+		r.Workloads[i] = messages.Shorten(workload, endedpods.MaxWorkload)
+	}
+	r.DefaultContainer = messages.Shorten(r.DefaultContainer, validation.DNS1123LabelMaxLength)
+	r.Reason = messages.Shorten(r.Reason, endedpods.MaxReason)
+	r.Containers = r.Containers[:min(len(r.Containers), endedpods.MaxContainers)]
+	for i, c := range r.Containers {
+		r.Containers[i].Image = messages.Shorten(c.Image, endedpods.MaxImage)
+	}
+}
+
 func (s *Store) write(dir string, r *record) {
+	r.limit()
 	text, err := json.Marshal(r)
 	if err == nil {
 		err = atomicfile.Options{NoSync: true}.Write(filepath.Join(dir, recordFile), text, 0o600)

@@ -12,8 +12,8 @@ import (
 )
 
 // ListEndedPods implements internalv1.NodeServer.
-func (s Streams) ListEndedPods(_ context.Context, r *internalv1.NodeListEndedPodsRequest) (*internalv1.NodeListEndedPodsResponse, error) {
-	return s.Ended.List(r, s.undeleted(r.GetRequest().GetNamespace()))
+func (s Streams) ListEndedPods(ctx context.Context, r *internalv1.NodeListEndedPodsRequest) (*internalv1.NodeListEndedPodsResponse, error) {
+	return s.Ended.List(ctx, r, s.undeleted(r.GetRequest().GetNamespace()))
 }
 
 // EndedLogs implements internalv1.NodeServer.

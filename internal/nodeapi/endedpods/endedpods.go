@@ -16,8 +16,14 @@ import (
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 )
 
-// MaxPerNode limits the pods in a node's answer.
-const MaxPerNode = 200
+// The limits of a node's answer: its pods, the containers of a pod, and the characters of three texts.
+const (
+	MaxPerNode    = 200
+	MaxContainers = 50
+	MaxWorkload   = 320
+	MaxImage      = 200
+	MaxReason     = 40
+)
 
 // ErrUnsupported is the error of a member whose version lacks the calls.
 var ErrUnsupported = errors.New("this control plane member is too old to show the logs of ended pods: upgrade it")
@@ -111,7 +117,7 @@ func (f *Found) add(namespace string, answer *wherryv1.ListEndedPodsResponse) {
 		f.Gaps = append(f.Gaps, fmt.Sprintf("the ended pods of node %s are missing: %s", node, answer.GetError()))
 	}
 	if answer.GetMore() {
-		f.Gaps = append(f.Gaps, fmt.Sprintf("only the newest %d ended pods of node %s are included", MaxPerNode, node))
+		f.Gaps = append(f.Gaps, fmt.Sprintf("only the newest %d ended pods of node %s are included", len(answer.GetPods()), node))
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/base/labelselector"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -28,8 +29,6 @@ const (
 	// askTimeout limits the wait for each node's list, and parallelAsks the nodes that are asked at once.
 	askTimeout   = 10 * time.Second
 	parallelAsks = 32
-	// maxContainers limits the containers of a pod in a node's answer.
-	maxContainers = 50
 )
 
 // ListEndedPods implements wherryv1.PodsServer.
@@ -113,18 +112,18 @@ func bounded(pod *wherryv1.EndedPod) *wherryv1.EndedPod {
 		Name:             pod.GetName(),
 		Uid:              pod.GetUid(),
 		EndTime:          &timestamppb.Timestamp{Seconds: min(max(pod.GetEndTime().GetSeconds(), 0), time.Now().Unix())},
-		Reason:           fmt.Sprintf("%.40s", pod.GetReason()),
+		Reason:           messages.Shorten(pod.GetReason(), endedpods.MaxReason),
 		DefaultContainer: pod.GetDefaultContainer(),
 	}
 	for _, workload := range pod.GetWorkloads()[:min(len(pod.GetWorkloads()), 2)] {
-		out.Workloads = append(out.Workloads, fmt.Sprintf("%.320s", workload))
+		out.Workloads = append(out.Workloads, messages.Shorten(workload, endedpods.MaxWorkload))
 	}
-	for _, c := range pod.GetContainers()[:min(len(pod.GetContainers()), maxContainers)] {
+	for _, c := range pod.GetContainers()[:min(len(pod.GetContainers()), endedpods.MaxContainers)] {
 		out.Containers = append(out.Containers, &wherryv1.EndedContainer{
 			Name:     c.GetName(),
-			Image:    fmt.Sprintf("%.200s", c.GetImage()),
+			Image:    messages.Shorten(c.GetImage(), endedpods.MaxImage),
 			ExitCode: c.GetExitCode(),
-			Reason:   fmt.Sprintf("%.40s", c.GetReason()),
+			Reason:   messages.Shorten(c.GetReason(), endedpods.MaxReason),
 			Restarts: c.GetRestarts(),
 		})
 	}
