@@ -14,9 +14,7 @@ import (
 // exec runs another program in a container and connects its streams to the connection. If the
 // connection is closed first, the program is killed.
 func (s *server) exec(f *os.File, conn *shim.Conn, req *shim.Request) {
-	gone, stop := watchCaller(f)
-	run, err := s.startExec(req, gone)
-	stop()
+	run, err := s.startExec(f, req)
 	if answer(conn, shim.Response{}, err) != nil && err == nil {
 		s.reaper.killGroup(run.launched.PID, syscall.SIGKILL)
 	}
@@ -48,8 +46,8 @@ func (s *server) exec(f *os.File, conn *shim.Conn, req *shim.Request) {
 }
 
 // spawn starts a program in a container, and leaves it running.
-func (s *server) spawn(req *shim.Request) error {
-	run, err := s.startExec(req, nil)
+func (s *server) spawn(caller *os.File, req *shim.Request) error {
+	run, err := s.startExec(caller, req)
 	if err != nil {
 		return err
 	}
@@ -94,11 +92,13 @@ func (s *server) awaitExecSlot(abandoned <-chan struct{}) error {
 	return shim.Errorf(shim.KindInternal, "the pod's earlier execs have not started yet")
 }
 
-// startExec gives up when abandoned is closed, so that a probe that has timed out holds no slot. abandoned may be nil.
-func (s *server) startExec(req *shim.Request, abandoned <-chan struct{}) (*program, error) {
+// startExec gives up when the caller hangs up, so that a probe that has timed out holds no slot, and a cancelled exec no memory.
+func (s *server) startExec(caller *os.File, req *shim.Request) (*program, error) {
 	if req.Exec == nil {
 		return nil, shim.Errorf(shim.KindInvalid, "the exec request names no program")
 	}
+	abandoned, stop := watchCaller(caller)
+	defer stop()
 	if err := s.awaitExecSlot(abandoned); err != nil {
 		return nil, err
 	}

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"os"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -14,23 +16,41 @@ func TestStartingExecsAreLimited(t *testing.T) { faketime.Test(t, testStartingEx
 func testStartingExecs(t *testing.T) {
 	began := time.Now()
 	s := &server{startingExecs: make(chan struct{}, maxStartingExecs)}
-	expect := func(abandoned chan struct{}, want string) {
+	expect := func(caller *os.File, want string) {
 		t.Helper()
-		_, err := s.startExec(&shim.Request{Container: "missing", Exec: &shim.Exec{}}, abandoned)
+		_, err := s.do(caller, &shim.Request{Op: shim.OpSpawn, Container: "missing", Exec: &shim.Exec{}})
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error about %q", err, want)
 		}
 	}
+	present := connection(t, false)
 	for range maxStartingExecs {
-		expect(nil, "missing")
+		expect(present, "missing")
 		s.startingExecs <- struct{}{} // a start that hangs
 	}
-	abandoned := make(chan struct{})
-	close(abandoned)
-	expect(abandoned, "earlier execs")
+	expect(connection(t, true), "earlier execs")
 	go func() { <-s.startingExecs }()
-	expect(nil, "missing")
+	expect(present, "missing")
 	if waited := time.Since(began); waited > 0 {
 		t.Errorf("the execs have waited for %v", waited)
 	}
+}
+
+// connection returns the shim's end of a connection to a caller.
+func connection(t *testing.T, hasHungUp bool) *os.File {
+	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	own := os.NewFile(uintptr(ends[0]), "shim")
+	t.Cleanup(func() {
+		own.Close()
+		syscall.Close(ends[1])
+	})
+	if hasHungUp {
+		if err := syscall.Shutdown(ends[1], syscall.SHUT_RDWR); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return own
 }

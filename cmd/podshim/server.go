@@ -130,7 +130,7 @@ func (s *server) handle(f *os.File) {
 			close(s.stopped)
 			return
 		}
-		resp, err := s.do(req)
+		resp, err := s.do(f, req)
 		if answer(conn, resp, err) != nil {
 			return
 		}
@@ -144,12 +144,12 @@ func answer(conn *shim.Conn, resp shim.Response, err error) error {
 }
 
 // do handles the requests that have a single response.
-func (s *server) do(req *shim.Request) (shim.Response, error) {
+func (s *server) do(caller *os.File, req *shim.Request) (shim.Response, error) {
 	switch req.Op {
 	case shim.OpHello:
 		return shim.Response{PID: os.Getpid(), PIDNS: s.pidNS()}, nil
 	case shim.OpSpawn:
-		return shim.Response{}, s.spawn(req)
+		return shim.Response{}, s.spawn(caller, req)
 	case shim.OpCreate:
 		rec, err := s.create(req)
 		return shim.Response{Container: rec}, err
