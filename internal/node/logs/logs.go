@@ -47,10 +47,10 @@ func Logs(ctx context.Context, path string, ended <-chan struct{}, o Options, ou
 	c := &copier{o: o, out: bufio.NewWriterSize(out, writeSize), left: o.Limit}
 	var w *watch
 	if o.Follow {
-		if w, err = newWatch(path); err != nil {
+		if w, err = processNotifier.add(path); err != nil {
 			return err
 		}
-		defer w.close()
+		defer processNotifier.remove(w)
 	}
 	files, err := open(path)
 	if err != nil {
