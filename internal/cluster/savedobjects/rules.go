@@ -19,11 +19,11 @@ import (
 // generate new passwords. Quotas come after the data and their configuration, so that they refuse neither, but before any user's
 // rights and any pod.
 var createdFirst = []string{
-	"Namespace", "LimitRange", "NetworkPolicy", "ServiceAccount", "Secret", "ConfigMap", "PersistentVolumeClaim",
-	"Service", "ResourceQuota", "Role", "RoleBinding",
+	"Namespace", "LimitRange", "NetworkPolicy.networking.k8s.io", "ServiceAccount", "Secret", "ConfigMap", "PersistentVolumeClaim",
+	"Service", "ResourceQuota", "Role.rbac.authorization.k8s.io", "RoleBinding.rbac.authorization.k8s.io",
 }
 
-// rank returns the position of a kind in the order of creation.
+// rank returns the position of a KIND.GROUP in the order of creation.
 func rank(kind string) int {
 	if i := slices.Index(createdFirst, kind); i >= 0 {
 		return i

@@ -56,7 +56,7 @@ func Select(kinds *api.Kinds, saved []api.Object) ([]Object, error) {
 		}
 	}
 	slices.SortStableFunc(all, func(a, b Object) int {
-		return cmp.Or(rank(a.kind.Kind)-rank(b.kind.Kind), strings.Compare(a.Key().String(), b.Key().String()))
+		return cmp.Or(rank(a.groupKind())-rank(b.groupKind()), strings.Compare(a.Key().String(), b.Key().String()))
 	})
 	return all, nil
 }
@@ -121,11 +121,14 @@ func Create(ctx context.Context, w Creator, obj api.Object) (reassigned []string
 
 // IsLimit reports whether the object confines the users and pods of its namespace.
 func (o Object) IsLimit() bool {
-	return slices.Contains([]string{"LimitRange", "NetworkPolicy", "ResourceQuota"}, o.kind.Kind)
+	return slices.Contains([]string{"LimitRange", "NetworkPolicy.networking.k8s.io", "ResourceQuota"}, o.groupKind())
 }
 
 // NeedsLimits reports whether the object may give rights or start pods, and so must not return without the limits.
-func (o Object) NeedsLimits() bool { return rank(o.kind.Kind) > rank("ResourceQuota") }
+func (o Object) NeedsLimits() bool { return rank(o.groupKind()) > rank("ResourceQuota") }
+
+// groupKind returns the object's kind as KIND.GROUP, because a custom resource can have the kind of a built-in resource.
+func (o Object) groupKind() string { return o.fields.GroupVersionKind().GroupKind().String() }
 
 // IsDefaultAccount reports whether the object is the ServiceAccount that a controller creates in each namespace.
 func (o Object) IsDefaultAccount() bool {
