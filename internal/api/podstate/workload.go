@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
 )
 
 // WorkloadResource returns the resource of a built-in kind that runs pods, or "".
@@ -24,7 +25,8 @@ func WorkloadResource(kind string) string {
 // Workload returns the workload of a pod, as far as the pod alone shows it, or the pod itself.
 func Workload(p *corev1.Pod) (kind, name string) {
 	owner := metav1.GetControllerOfNoCopy(p)
-	if owner == nil || WorkloadResource(owner.Kind) == "" {
+	// The API does not limit the name of an owner, but no workload has a longer name.
+	if owner == nil || WorkloadResource(owner.Kind) == "" || len(owner.Name) > validation.DNS1123SubdomainMaxLength {
 		return "Pod", p.Name
 	}
 	if name, ok := strings.CutSuffix(owner.Name, "-"+p.Labels["pod-template-hash"]); ok && owner.Kind == "ReplicaSet" {

@@ -248,7 +248,7 @@ func TestNodeCannotRewriteADeletedClaim(t *testing.T) {
 				plan, err := b.server.plan(b.Context(), b.user, claimTo(point))
 				b.no(err)
 				if got := plan.Steps[0].Target.Claim; claims.ClassOf(got) != class || len(got.Annotations) > 0 {
-					b.Errorf("the claim gets the class %q and the annotations %v, want %q and none", claims.ClassOf(got), got.Annotations, class)
+					b.Errorf("got the class %q and the annotations %v, want %q and none", claims.ClassOf(got), got.Annotations, class)
 				}
 				if !strings.Contains(fmt.Sprint(plan.Warnings), "node n1 has lost or changed them") {
 					b.Errorf("the warnings are %q", plan.Warnings)

@@ -75,8 +75,15 @@ func New(w reconcile.Writer, events reconcile.Recorder, nodes Nodes, lineage Lin
 
 // claimChanged returns the volume of a claim.
 func claimChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
-	if claim := findClaim(s, e.Key().Namespace, e.Key().Name); claim != nil && claim.Spec.VolumeName != "" {
-		return []reconcile.Key{{Name: claim.Spec.VolumeName}}
+	return volumeOf(s, e.Key().Namespace, e.Key().Name)
+}
+
+// volumeOf returns the key of the volume that is bound to a claim, if there is such a volume.
+func volumeOf(s *store.Snapshot, namespace, name string) []reconcile.Key {
+	if claim := findClaim(s, namespace, name); claim != nil {
+		if v := claims.VolumeIn(claim, func(name string) *volume { return findVolume(s, name) }); v != nil {
+			return []reconcile.Key{{Name: v.Name}}
+		}
 	}
 	return nil
 }
@@ -97,11 +104,7 @@ func podChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	}
 	var keys []reconcile.Key
 	for _, use := range claims.OfPod(pod) {
-		if claim := findClaim(s, pod.Namespace, use.Claim); claim != nil {
-			if v := claims.VolumeIn(claim, func(name string) *volume { return findVolume(s, name) }); v != nil {
-				keys = append(keys, reconcile.Key{Name: v.Name})
-			}
-		}
+		keys = append(keys, volumeOf(s, pod.Namespace, use.Claim)...)
 	}
 	return keys
 }
