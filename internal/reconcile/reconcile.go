@@ -20,7 +20,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/guard"
-	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -223,9 +222,6 @@ func (in Input) keys(e store.Event, s *store.Snapshot, log *slog.Logger) (keys [
 	return keys
 }
 
-// maxLoggedError is in bytes. An error can quote a whole object.
-const maxLoggedError = 4 << 10
-
 // work reconciles keys until the queue is empty or closed.
 func (c Controller) work(ctx context.Context, src Source, q *queue, log *slog.Logger) {
 	for {
@@ -250,7 +246,7 @@ func (c Controller) work(ctx context.Context, src Source, q *queue, log *slog.Lo
 			}
 			if !errors.Is(err, apierr.ErrConflict) && !TerminatingNamespace(err) {
 				log.Warn("reconcile failed; retrying", "controller", c.Name, "namespace", key.Namespace, "name", key.Name,
-					"in", pause, "err", messages.ShortenBytes(err.Error(), maxLoggedError))
+					"in", pause, "err", err)
 			}
 			q.done(key, pause)
 		}

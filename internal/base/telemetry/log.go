@@ -4,9 +4,12 @@ package telemetry
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
+
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // NewLogger returns a logger that writes records of at least the given level to f. If f is
@@ -16,7 +19,26 @@ func NewLogger(f *os.File, level slog.Leveler) *slog.Logger {
 	if isJournal(f, os.Getenv("JOURNAL_STREAM")) {
 		return slog.New(NewJournal(f, level))
 	}
-	return slog.New(slog.NewTextHandler(f, &slog.HandlerOptions{Level: level}))
+	return slog.New(slog.NewTextHandler(f, &slog.HandlerOptions{Level: level, ReplaceAttr: shorten}))
+}
+
+// maxValue limits a text or an error in a log, in bytes. An error can quote a whole object, and would push the other entries out.
+const maxValue = 16 << 10
+
+func shorten(_ []string, a slog.Attr) slog.Attr {
+	var text string
+	switch a.Value.Kind() {
+	case slog.KindString:
+		text = a.Value.String()
+	case slog.KindAny:
+		if err, isError := a.Value.Any().(error); isError {
+			text = fmt.Sprint(err) // unlike Error, it accepts a nil pointer
+		}
+	}
+	if len(text) > maxValue {
+		return slog.String(a.Key, messages.ShortenBytes(text, maxValue)+"...")
+	}
+	return a
 }
 
 // ParseLevel parses debug, info, warn or error.
@@ -43,12 +65,12 @@ func NewJournal(w io.Writer, level slog.Leveler) *Journal {
 	return &Journal{level: level, debug: text("<7>"), info: text("<6>"), warn: text("<4>"), err: text("<3>")}
 }
 
-// dropKnown removes the attributes that the journal records itself.
+// dropKnown removes the attributes that the journal records itself, and shortens the others.
 func dropKnown(groups []string, a slog.Attr) slog.Attr {
 	if len(groups) == 0 && (a.Key == slog.TimeKey || a.Key == slog.LevelKey) {
 		return slog.Attr{}
 	}
-	return a
+	return shorten(groups, a)
 }
 
 // prefixed writes each line with a priority prefix, in a single write.
