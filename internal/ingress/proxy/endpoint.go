@@ -232,7 +232,8 @@ func roundTrip(t *http.Transport, r *http.Request, namespace string) (*http.Resp
 			done = conn.AwaitHeader(namespace)
 		}
 	}}
-	return t.RoundTrip(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
+	ctx := context.WithValue(r.Context(), namespaceKey{}, namespace)
+	return t.RoundTrip(r.WithContext(httptrace.WithClientTrace(ctx, trace)))
 }
 
 // layerOf returns the layer of a connection that has the type T.
@@ -304,6 +305,7 @@ func dial(ctx context.Context, address string, restricted bool) (net.Conn, error
 	}
 	allowed, _ := ctx.Value(reachKey{}).(reach)
 	d.Control = allowed.control
+	d.Resolver, _ = ctx.Value(resolverKey{}).(*net.Resolver)
 	return dialWithSafeSearch(address, allowed.homeZone(), resolvConf, func(to string) (net.Conn, error) {
 		return d.DialContext(ctx, "tcp", to)
 	})

@@ -83,7 +83,7 @@ type waits struct {
 func New(cfg Config) *Proxy {
 	p := &Proxy{
 		log: cfg.Log, errorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug), key: cfg.Key,
-		accessLog: accessLog{out: cfg.AccessLog}, passwords: htpasswd.NewChecker(), dial: dial, intN: rand.IntN,
+		accessLog: accessLog{out: cfg.AccessLog}, passwords: htpasswd.NewChecker(), dial: newResolvers().provide(dial), intN: rand.IntN,
 		certificates: cfg.Certificates, recorded: quota.New(maxAllRecorded), idleSlots: quota.New(maxIdleHTTP2),
 		mirrors: mirrors{slots: quota.New(maxMirrored), cancels: map[*http.Request]context.CancelFunc{}},
 		wait:    waits{connect: connectTimeout, handshake: handshakeTimeout, auth: authTimeout},

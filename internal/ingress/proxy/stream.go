@@ -113,6 +113,7 @@ func (s *stream) connect(ctx context.Context) (conn net.Conn, err error) {
 	if err != nil {
 		return nil, err
 	}
+	ctx = context.WithValue(ctx, namespaceKey{}, s.route.Source.Namespace)
 	err = s.target.try(func(e *endpoint) (err error) {
 		s.endpoint = e
 		conn, err = s.proxy.connectTo(ctx, s.proxy.dial, e, method, config)
