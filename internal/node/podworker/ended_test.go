@@ -51,7 +51,7 @@ func TestLogsOutliveTheirPod(t *testing.T) {
 				tt.end(b, p, w)
 				time.Sleep(time.Minute)
 				b.empty(p)
-				stored, err := b.node.EndedLogs.List(&internalv1.NodeListEndedPodsRequest{NamespaceUid: p.Namespace}, nil)
+				stored, err := b.node.EndedLogs.List(b.ctx, &internalv1.NodeListEndedPodsRequest{NamespaceUid: p.Namespace}, nil)
 				if err != nil || len(stored.GetPods()) != 1 {
 					b.t.Fatalf("stored: %v, %v; want the pod", stored, err)
 				}
