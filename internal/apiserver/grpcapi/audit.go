@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"net"
+	"net/url"
 	"net/http"
 	"slices"
 	"strings"
@@ -211,7 +212,34 @@ func queryOf(request any) string {
 	if r, ok := request.(interface{ GetValidateOnly() bool }); ok && r.GetValidateOnly() {
 		return dryRunQuery
 	}
+	if r, ok := request.(*wherryv1.ExecRequest); ok && r.GetStart() != nil {
+		return execQuery(r.GetStart())
+	}
 	return ""
+}
+
+// maxExecQuery is in bytes. A gRPC message can be much longer than a URL.
+const maxExecQuery = 64 << 10
+
+// execQuery describes an exec like its URL over HTTPS. It leaves out the environment, which may have passwords.
+func execQuery(start *wherryv1.ExecStart) string {
+	var query strings.Builder
+	add := func(separator, key, value string) {
+		if query.Len() <= maxExecQuery {
+			query.WriteString(separator + key + "=" + url.QueryEscape(value[:min(len(value), maxExecQuery)]))
+		}
+	}
+	add("?", "container", start.GetContainer())
+	if start.GetUser() != "" {
+		add("&", "user", start.GetUser())
+	}
+	for _, word := range start.GetCommand() {
+		add("&", "command", word)
+	}
+	if query.Len() > maxExecQuery {
+		return query.String()[:maxExecQuery] + "&truncated=true"
+	}
+	return query.String()
 }
 
 // versioned replaces an empty version by the preferred version.
