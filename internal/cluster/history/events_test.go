@@ -139,6 +139,8 @@ func copied(volume, node string, form points.Form, suffix string) event {
 		stamp.Images = []string{"db=db:1"}
 		stamp.Class = v.Spec.StorageClassName
 		stamp.Template = claims.TemplateDigest(v)
+		stamp.MaxBytes = v.Spec.Capacity.Storage().Value()
+		stamp.Replicated = claims.Replicated(v)
 		report := points.Report{Form: form, Handle: volume, Stamp: stamp.Sign([]byte(secret)), Suffix: suffix, Time: time.Now()}
 		disk := b.nodes[node]
 		disk.Copies = append(disk.Copies, volumedata.CopyProto(report))

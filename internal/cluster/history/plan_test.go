@@ -3,18 +3,22 @@ package history
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/cluster/restoreplan"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
+	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/transfers"
@@ -239,22 +243,33 @@ func TestNodeCannotRewriteADeletedClaim(t *testing.T) {
 		{"another template", func(v *corev1.PersistentVolume) { *v = *claims.WithTemplate(v, forged) }},
 		{"no template", func(v *corev1.PersistentVolume) { delete(v.Annotations, claims.TemplateAnnotation) }},
 	} {
-		for _, point := range []string{"", "v@n1"} {
-			runWithData(t, tt.name+" "+point, func(b *bed) {
-				class := b.volume("v").Spec.StorageClassName
-				b.live(trashed("v"))
-				b.nodes["n1"].Deleted[0].Spec.StorageClassName = "forged"
-				tt.lie(b.nodes["n1"].Deleted[0])
-				plan, err := b.server.plan(b.Context(), b.user, claimTo(point))
-				b.no(err)
-				if got := plan.Steps[0].Target.Claim; claims.ClassOf(got) != class || len(got.Annotations) > 0 {
-					b.Errorf("got the class %q and the annotations %v, want %q and none", claims.ClassOf(got), got.Annotations, class)
-				}
-				if !strings.Contains(fmt.Sprint(plan.Warnings), "node n1 has lost or changed them") {
-					b.Errorf("the warnings are %q", plan.Warnings)
-				}
-			})
-		}
+		runWithData(t, tt.name, func(b *bed) {
+			was := b.volume("v").Spec
+			b.live(trashed("v"))
+			disk := b.nodes["n1"]
+			described := disk.Deleted[0]
+			described.Spec.StorageClassName = "forged"
+			described.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("20Gi")}
+			described.Annotations[claims.WasReplicated] = "true"
+			tt.lie(described)
+			// The genuine stamp of another claim passes for a snapshot of any name.
+			other := claims.Stamp{Namespace: "shop", NamespaceUID: b.namespace, Claim: "cache", Node: "n1", Class: "forged", Template: "x"}
+			snapshot := points.Report{Form: points.Snapshot, Handle: "v", Stamp: other.Sign([]byte(secret)), Time: time.Now()}
+			disk.Copies = slices.Insert(disk.Copies, 0, volumedata.CopyProto(snapshot))
+
+			plan, err := b.server.plan(b.Context(), b.user, claimTo(""))
+			b.no(err)
+			got := plan.Steps[0].Target
+			if class := claims.ClassOf(got.Claim); class != was.StorageClassName || len(got.Claim.Annotations) > 0 {
+				b.Errorf("got the class %q and the annotations %v, want %q and none", class, got.Claim.Annotations, was.StorageClassName)
+			}
+			if size := got.Volume.Spec.Capacity.Storage(); got.Replicate || !size.Equal(*was.Capacity.Storage()) {
+				b.Errorf("the volume gets %v, and replication is %t", size, got.Replicate)
+			}
+			if !strings.Contains(fmt.Sprint(plan.Warnings), "node n1 has lost or changed them") {
+				b.Errorf("the warnings are %q", plan.Warnings)
+			}
+		})
 	}
 }
 

@@ -44,10 +44,10 @@ func planData(ctx context.Context, p *planner) error {
 	}
 	for _, c := range append(onNodes, backups...) {
 		step := restorerecord.Step{Claim: cmp.Or(p.As, c.Claim), Copy: c}
-		step.Copy.Stamp = ""
 		if err := planStep(ctx, p, &step); err != nil {
 			return err
 		}
+		step.Copy.Stamp = ""
 		if err := checkStep(ctx, p, step); err != nil {
 			return err
 		}

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
@@ -44,8 +45,9 @@ func planUndelete(ctx context.Context, p *planner, step *restorerecord.Step) err
 			"moves retained data to the trash, where they get a name of their own", data.Name, claims.Home(other), data.Node)
 	}
 	step.Target = transfers.Target{Node: data.Node}
+	stamp := claims.ParseStamp(step.Copy.Stamp) // verified with its copy; zero if a person has named the volume
 	if present == nil {
-		step.Target.Claim = claimFor(p, data, step.Claim)
+		step.Target.Claim = claimFor(p, data, stamp, step.Claim)
 	} else if err := planReplacement(ctx, p, step, present); err != nil {
 		return err
 	}
@@ -56,7 +58,7 @@ func planUndelete(ctx context.Context, p *planner, step *restorerecord.Step) err
 		t.Volume = &data.PersistentVolume
 		return nil
 	}
-	if err := planVolume(ctx, p, t, data); err != nil {
+	if err := planVolume(ctx, p, t, data, stamp); err != nil {
 		return err
 	}
 	return checkUndeletedRoom(ctx, p, *t, data, pv)
@@ -88,8 +90,8 @@ func deletedData(ctx context.Context, p *planner, c points.Copy) (*transfers.Del
 
 // claimFor returns the claim that the data had, or a bare claim that fits them if the name is another. The node describes that claim,
 // so claimFor accepts only a description that agrees with the data's stamp. Data without a stamp have been named by a person.
-func claimFor(p *planner, data *transfers.Deleted, name string) *corev1.PersistentVolumeClaim {
-	stamp, isStamped := stampOf(p, data)
+func claimFor(p *planner, data *transfers.Deleted, stamp claims.Stamp, name string) *corev1.PersistentVolumeClaim {
+	isStamped := stamp.Template != ""
 	former := claims.TemplateOf(&data.PersistentVolume)
 	isSameName := former != nil && former.Namespace == p.Namespace && former.Name == name
 	isConfirmed := data.Released || stamp.Template == claims.TemplateDigest(&data.PersistentVolume)
@@ -103,7 +105,7 @@ func claimFor(p *planner, data *transfers.Deleted, name string) *corev1.Persiste
 		p.ops.Warn("claim %s gets no labels or annotations, because node %s has lost or changed them: apply its manifest afterwards",
 			name, data.Node)
 	}
-	claim := bareClaim(p.Namespace, name, data.Spec.Capacity)
+	claim := bareClaim(p.Namespace, name, capacityOf(data, stamp))
 	claim.Spec.VolumeMode = data.Spec.VolumeMode
 	if len(data.Spec.AccessModes) > 0 { // otherwise the description on the disk is lost
 		claim.Spec.AccessModes = data.Spec.AccessModes
@@ -113,21 +115,6 @@ func claimFor(p *planner, data *transfers.Deleted, name string) *corev1.Persiste
 		claim.Spec.StorageClassName = new(stamp.Class)
 	}
 	return claim
-}
-
-// stampOf returns the verified stamp of deleted data, and reports whether they have a stamp that describes their claim.
-func stampOf(p *planner, data *transfers.Deleted) (claims.Stamp, bool) {
-	for _, point := range p.History.Points {
-		for _, c := range point.Copies {
-			if c.Node != data.Node || c.Handle != data.Name {
-				continue
-			}
-			if stamp := claims.ParseStamp(c.Stamp); stamp.Template != "" {
-				return stamp, true
-			}
-		}
-	}
-	return claims.Stamp{}, false
 }
 
 // planReplacement lets an undelete replace a claim by a copy of that claim.
@@ -144,20 +131,33 @@ func planReplacement(ctx context.Context, p *planner, step *restorerecord.Step, 
 }
 
 // planVolume gives a target a new volume for deleted data.
-func planVolume(ctx context.Context, p *planner, t *transfers.Target, data *transfers.Deleted) error {
+func planVolume(ctx context.Context, p *planner, t *transfers.Target, data *transfers.Deleted, stamp claims.Stamp) error {
 	class, err := p.ops.LocalClass(ctx, t.Claim)
 	if err != nil {
 		return err
 	}
 	t.Volume = claims.LocalVolume(data.Name, t.Claim, class, data.Node)
-	t.Volume.Spec.Capacity = data.Spec.Capacity // the claim may request more than its volume ever had
+	t.Volume.Spec.Capacity = capacityOf(data, stamp) // the claim may request more than its volume ever had
 	if isRetained(&data.PersistentVolume) {
 		t.Volume.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
 	}
+	t.Replicate = t.Replicate || claims.Replicates(class) || stamp.Replicated
 	_, name := data.Claim()
 	wasReplicated := metav1.HasAnnotation(data.ObjectMeta, claims.WasReplicated) || strings.HasSuffix(name, claims.ReplicaSuffix)
-	t.Replicate = t.Replicate || claims.Replicates(class) || wasReplicated
+	if wasReplicated && !t.Replicate && stamp.Node == "" {
+		p.ops.Warn("claim %s becomes replicated, because node %s says that its volume was", t.Claim.Name, data.Node)
+		t.Replicate = true
+	}
 	return nil
+}
+
+// capacityOf returns the size that a node reports for deleted data, but no more than their stamp allows.
+func capacityOf(data *transfers.Deleted, stamp claims.Stamp) corev1.ResourceList {
+	reported := claims.Bytes(data.Spec.Capacity.Storage())
+	if allowed := stamp.LimitCapacity(reported); allowed < reported {
+		return corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(allowed, resource.BinarySI)}
+	}
+	return data.Spec.Capacity
 }
 
 func isRetained(pv *corev1.PersistentVolume) bool {

@@ -236,6 +236,7 @@ func signed(v *volume, o observation) *volume {
 	// The claim's description says nothing about the data, so it begins no generation.
 	next = claims.WithTemplate(next, o.claim)
 	stamp.Class = claims.ClassOf(o.claim)
+	stamp.MaxBytes = max(claims.Bytes(v.Spec.Capacity.Storage()), claims.Bytes(o.claim.Spec.Resources.Requests.Storage()))
 	stamp.Template = claims.TemplateDigest(next)
 	metav1.SetMetaDataAnnotation(&next.ObjectMeta, claims.StampAnnotation, stamp.Sign(o.lineage.Key))
 	return next

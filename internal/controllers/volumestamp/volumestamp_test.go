@@ -141,7 +141,8 @@ func (b *bed) has(node string, form points.Form, handle string, images ...string
 	stamp.Volume = handle
 	stamp.Generation = 5000
 	stamp.Images = images
-	found := &internalv1.ListCopiesResponse{Form: string(form), Handle: handle, Stamp: stamp.Sign(b.lineage.Key), CapacityBytes: 2 << 30}
+	stamp.MaxBytes = 2 << 30
+	found := &internalv1.ListCopiesResponse{Form: string(form), Handle: handle, Stamp: stamp.Sign(b.lineage.Key), CapacityBytes: 1 << 50}
 	b.nodes[node].Copies = append(b.nodes[node].Copies, found)
 }
 
@@ -184,11 +185,11 @@ func TestStamps(t *testing.T) {
 		b.no(err)
 		b.round()
 		got := b.stamp()
-		if got.Generation != before.Generation || got.Class != claims.LocalClass || got.Template != claims.TemplateDigest(b.volume()) {
+		if got.Generation != before.Generation || got.MaxBytes != 1<<30 || got.Template != claims.TemplateDigest(b.volume()) {
 			b.Errorf("after %+v comes %+v", before, got)
 		}
-		if labels := claims.TemplateOf(b.volume()).Labels; labels["tier"] != "db" {
-			b.Errorf("the template has the labels %v", labels)
+		if labels := claims.TemplateOf(b.volume()).Labels; labels["tier"] != "db" || got.Class != claims.LocalClass {
+			b.Errorf("the template has the labels %v, and the stamp the class %q", labels, got.Class)
 		}
 	})
 	run(t, "the target of a move gets its stamp only at the end", func(b *bed) {

@@ -41,6 +41,8 @@ type Stamp struct {
 	// Class is the claim's StorageClass, and Template the TemplateDigest of the volume. An undelete creates the claim from them.
 	Class    string `json:"class,omitempty"`
 	Template string `json:"template,omitempty"`
+	// MaxBytes is the larger of the volume's capacity and the claim's request.
+	MaxBytes int64 `json:"maxBytes,omitempty"`
 	// Directory is set instead of Claim for a directory of the node that a restore has replaced. Volume is then the ID of that step.
 	Directory string `json:"directory,omitempty"`
 	// Origin is the ID of the last transfer that has given the volume its data.
@@ -48,6 +50,14 @@ type Stamp struct {
 	// Images has the containers that last ran on the data, sorted, as CONTAINER=IMAGE. The ID of a pinned image follows after a space.
 	Images []string `json:"images,omitempty"`
 	Descent
+}
+
+// LimitCapacity returns the size in bytes that a node reports for a volume, or MaxBytes if the stamp has a lower limit.
+func (s Stamp) LimitCapacity(reported int64) int64 {
+	if s.MaxBytes == 0 {
+		return reported
+	}
+	return min(reported, s.MaxBytes)
 }
 
 // Descent orders the data of a claim without a clock.

@@ -165,7 +165,7 @@ func verify(key []byte, node string, r Report, now time.Time) (Copy, bool) {
 		Descent:      stamp.Descent,
 		Images:       stamp.Images,
 		Bytes:        r.Bytes,
-		Capacity:     r.Capacity,
+		Capacity:     stamp.LimitCapacity(r.Capacity),
 		Replicated:   stamp.Replicated,
 		Stamp:        r.Stamp,
 	}
