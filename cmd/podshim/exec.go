@@ -29,20 +29,35 @@ func (s *server) exec(f *os.File, conn *shim.Conn, req *shim.Request) {
 		x.pump(run.stdout, shim.FrameStdout)
 		x.pump(run.stderr, shim.FrameStderr)
 	}
+	x.serve(func() { s.reaper.killGroup(run.launched.PID, syscall.SIGKILL) }) // no effect after the program's end
+}
+
+// serve connects the streams until the program ends, or until the caller hangs up, in which case it calls kill.
+func (x *execution) serve(kill func()) {
+	defer x.closeInput()
+	killed := make(chan struct{})
 	go func() {
+		defer close(killed)
 		x.input()
-		s.reaper.killGroup(run.launched.PID, syscall.SIGKILL) // no effect after its end
+		kill()
 	}()
-	exit := shim.ExitOf(<-run.ended)
+	var exit *shim.Exit
+	select {
+	case status := <-x.run.ended:
+		exit = new(shim.ExitOf(status))
+	case <-killed: // the shim may never see the end: a process of the pod can trace the program, and not wait for it
+	}
 	for _, out := range x.sources {
 		out.End()
 	}
 	x.pumps.Wait()
-	if slices.ContainsFunc(x.sources, (*shim.Output).Abandoned) {
-		_ = conn.Write(shim.FrameStderr, []byte(shim.AbandonedNote))
+	if exit == nil {
+		return
 	}
-	_ = conn.WriteJSON(shim.FrameExit, exit)
-	x.closeInput()
+	if slices.ContainsFunc(x.sources, (*shim.Output).Abandoned) {
+		_ = x.conn.Write(shim.FrameStderr, []byte(shim.AbandonedNote))
+	}
+	_ = x.conn.WriteJSON(shim.FrameExit, exit)
 }
 
 // spawn starts a program in a container, and leaves it running.

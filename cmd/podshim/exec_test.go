@@ -54,3 +54,13 @@ func connection(t *testing.T, hasHungUp bool) *os.File {
 	}
 	return own
 }
+
+func TestExecEndsWithItsCallerEvenIfItsProgramIsNeverReaped(t *testing.T) {
+	caller := connection(t, true)
+	x := &execution{run: &program{}, file: caller, conn: shim.NewConn(caller)}
+	killed := false
+	x.serve(func() { killed = true })
+	if !killed {
+		t.Error("the program was not killed")
+	}
+}
