@@ -14,6 +14,7 @@ type Codec struct {
 	catalog Catalog
 	limit   int
 	decoded *cache.Cache[cacheKey, decoded]
+	held    *heldObjects
 }
 
 type cacheKey struct {
@@ -34,7 +35,7 @@ type decoded struct {
 
 // NewCodec returns a codec that caches about limit bytes of decoded objects. 0 disables the cache.
 func NewCodec(catalog Catalog, limit int) *Codec {
-	return &Codec{catalog: catalog, limit: limit, decoded: cache.New[cacheKey, decoded](limit)}
+	return &Codec{catalog: catalog, limit: limit, decoded: cache.New[cacheKey, decoded](limit), held: &heldObjects{}}
 }
 
 // Kinds returns the kinds that are served now.
@@ -60,22 +61,31 @@ func (c *Codec) DecodeAs(k *Kind, r *Record) (Object, error) {
 	if known, ok := c.decoded.Get(key); ok && known.record.same(r) { // fast if both share the same bytes
 		return known.obj, nil
 	}
+	if r.Len() >= minHeld {
+		if obj := c.held.get(key, r); obj != nil {
+			return obj, nil
+		}
+	}
 	if err := r.Readable(); err != nil {
 		return nil, err
 	}
 	obj, err := k.decode(r, r.Full())
-	if err != nil {
-		return nil, err
+	if err != nil || r.Revision == 0 {
+		return obj, err
 	}
-	if r.Revision != 0 {
-		obj.SetResourceVersion(r.ResourceVersion())
-		// Size makes each Quantity cache its string form. That write must happen before the object
-		// is shared.
-		_ = obj.Size()
-		// The estimate includes the cache's entry. The record itself belongs to the store.
-		if size := k.size + 512 + 5*r.Len(); size <= c.limit && !k.Uncached {
-			c.decoded.Add(key, decoded{r, obj}, size)
-		}
+	obj.SetResourceVersion(r.ResourceVersion())
+	// Size makes each Quantity cache its string form. That write must happen before the object
+	// is shared.
+	_ = obj.Size()
+	if c.limit == 0 || k.Uncached {
+		return obj, nil
+	}
+	if r.Len() >= minHeld {
+		obj = c.held.add(key, r, obj)
+	}
+	// The estimate includes the cache's entry. The record itself belongs to the store.
+	if size := k.size + 512 + 5*r.Len(); size <= c.limit {
+		c.decoded.Add(key, decoded{r, obj}, size)
 	}
 	return obj, nil
 }
