@@ -94,3 +94,16 @@ func TestFullBacklogIsReplacedByAList(t *testing.T) {
 		}
 	})
 }
+
+func TestNamespacesTakeTurnsInTheQueue(t *testing.T) {
+	q := newQueue(1, (*Metrics)(nil).of("t"))
+	q.startWorker = func() {}
+	q.addAll([]Key{{"tenant", "a"}, {"tenant", "b"}, {"tenant", "c"}, {"victim", "x"}, {"victim", "y"}})
+	got := ""
+	for k, ok := q.take(); ok; k, ok = q.take() {
+		got += k.Name
+	}
+	if want := "axbyc"; got != want {
+		t.Errorf("the keys come in the order %s, want %s", got, want)
+	}
+}

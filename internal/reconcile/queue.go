@@ -14,14 +14,15 @@ const (
 
 // queue gives each key to one worker at a time. A key is queued only once, so the size is limited
 // by the number of distinct keys. Workers run only while there are keys: most controllers are idle, and a
-// waiting worker would keep its stack.
+// waiting worker would keep its stack. Namespaces take turns, so that the keys of one tenant do not all come first.
 type queue struct {
 	// startWorker starts a goroutine that takes keys. It is called with mu held, and must be set before the first key is added.
 	startWorker func()
 
 	mu     sync.Mutex
-	spare  int // how many more workers may be started
-	order  []Key
+	spare  int               // how many more workers may be started
+	turns  []string          // the namespaces that have queued keys
+	order  map[string][]Key  // by namespace
 	queued map[Key]time.Time // since when
 	busy   map[Key]bool
 	dirty  map[Key]bool // changed while busy
@@ -35,7 +36,7 @@ type queue struct {
 
 func newQueue(workers int, m queueMetrics) *queue {
 	return &queue{
-		spare: workers, metrics: m, queued: map[Key]time.Time{}, busy: map[Key]bool{}, dirty: map[Key]bool{},
+		spare: workers, metrics: m, order: map[string][]Key{}, queued: map[Key]time.Time{}, busy: map[Key]bool{}, dirty: map[Key]bool{},
 		fails: map[Key]int{}, timers: map[Key]*time.Timer{}, due: map[Key]time.Time{},
 	}
 }
@@ -58,7 +59,10 @@ func (q *queue) addLocked(k Key) {
 		q.queued[k] = time.Now()
 		q.metrics.adds.Inc()
 		q.metrics.depth.Inc()
-		q.order = append(q.order, k)
+		if len(q.order[k.Namespace]) == 0 {
+			q.turns = append(q.turns, k.Namespace)
+		}
+		q.order[k.Namespace] = append(q.order[k.Namespace], k)
 		if q.spare > 0 {
 			q.spare--
 			q.startWorker()
@@ -70,17 +74,30 @@ func (q *queue) addLocked(k Key) {
 func (q *queue) take() (Key, bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.order) == 0 || q.closed {
+	if len(q.turns) == 0 || q.closed {
 		q.spare++
 		return Key{}, false
 	}
-	k := q.order[0]
-	q.order = q.order[1:]
+	k := q.nextLocked()
 	q.metrics.depth.Dec()
 	q.metrics.waited.Observe(time.Since(q.queued[k]).Seconds())
 	delete(q.queued, k)
 	q.busy[k] = true
 	return k, true
+}
+
+// nextLocked removes the oldest key of the namespace whose turn it is.
+func (q *queue) nextLocked() Key {
+	namespace := q.turns[0]
+	q.turns = q.turns[1:]
+	keys := q.order[namespace]
+	if len(keys) == 1 {
+		delete(q.order, namespace)
+	} else {
+		q.order[namespace] = keys[1:]
+		q.turns = append(q.turns, namespace)
+	}
+	return keys[0]
 }
 
 // done ends the work on a key. The key is queued again immediately if it changed in the meantime,
@@ -144,7 +161,7 @@ func (q *queue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.closed = true
-	q.metrics.depth.Sub(float64(len(q.order)))
+	q.metrics.depth.Sub(float64(len(q.queued)))
 	for _, t := range q.timers {
 		t.Stop()
 	}
