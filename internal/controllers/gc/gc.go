@@ -84,8 +84,9 @@ func concerned(e store.Event, s *store.Snapshot) []reconcile.Key {
 			return keys // its kind is not served
 		}
 		for _, ref := range obj.GetOwnerReferences() {
-			if k, ok := ownerKey(s, ref, e.Old.Namespace); ok {
-				keys = append(keys, key(k))
+			k, isServed := ownerKey(s, ref, e.Old.Namespace)
+			if owner, exists := s.Get(k); isServed && exists { // the name of a missing owner can be as long as an object
+				keys = append(keys, key(owner.Key))
 			}
 		}
 	}
@@ -118,10 +119,18 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, k reconci
 	if err != nil {
 		return 0, err
 	}
+	v := view{Snapshot: s, inForeground: map[string]bool{}}
 	if shared.GetDeletionTimestamp() != nil {
-		return 0, apierr.IgnoreNotFound(c.finish(ctx, s, r, shared))
+		return 0, apierr.IgnoreNotFound(c.finish(ctx, v, r, shared))
 	}
-	return 0, apierr.IgnoreNotFound(c.collect(ctx, s, r, shared))
+	return 0, apierr.IgnoreNotFound(c.collect(ctx, v, r, shared))
+}
+
+// view is the state for one reconciliation.
+type view struct {
+	*store.Snapshot
+	// inForeground has the results of foreground by UID, because thousands of references can name the same large owner.
+	inForeground map[string]bool
 }
 
 // verdict classifies the owners of an object. wrong is the subset of absent that
@@ -135,10 +144,10 @@ type verdict struct {
 
 // checkOwners looks up the owners by uid. An owner whose kind is not served counts as
 // existing, because its state is unknown.
-func checkOwners(s *store.Snapshot, obj api.Object) verdict {
+func checkOwners(s view, obj api.Object) verdict {
 	var v verdict
 	for _, ref := range obj.GetOwnerReferences() {
-		k, ok := ownerKey(s, ref, obj.GetNamespace())
+		k, ok := ownerKey(s.Snapshot, ref, obj.GetNamespace())
 		if !ok {
 			v.solid = append(v.solid, ref)
 			continue
@@ -161,14 +170,14 @@ func checkOwners(s *store.Snapshot, obj api.Object) verdict {
 }
 
 // misplaced reports whether obj is cluster-scoped although its owner's resource is namespaced.
-func misplaced(s *store.Snapshot, resource string, obj api.Object) bool {
+func misplaced(s view, resource string, obj api.Object) bool {
 	k, ok := s.Codec().Kinds().ByKey(resource)
 	return ok && k.Namespaced && obj.GetNamespace() == ""
 }
 
 // elsewhere reports whether an owner with this name and uid exists in a
 // namespace other than k's.
-func elsewhere(s *store.Snapshot, k api.Key, uid string) bool {
+func elsewhere(s view, k api.Key, uid string) bool {
 	if kind, ok := s.Codec().Kinds().ByKey(k.Resource); !ok || !kind.Namespaced {
 		return false
 	}
@@ -191,14 +200,20 @@ func (c *controller) recordInvalidOwners(obj api.Object, wrong []metav1.OwnerRef
 	}
 }
 
-func foreground(s *store.Snapshot, r *api.Record) bool {
-	obj, err := s.Codec().Decode(r)
-	return err == nil && slices.Contains(obj.GetFinalizers(), metav1.FinalizerDeleteDependents)
+// foreground reports whether the deletion of an object waits for its dependents.
+func foreground(s view, r *api.Record) bool {
+	waits, known := s.inForeground[r.UID]
+	if !known {
+		obj, err := s.Codec().Decode(r)
+		waits = err == nil && slices.Contains(obj.GetFinalizers(), metav1.FinalizerDeleteDependents)
+		s.inForeground[r.UID] = waits
+	}
+	return waits
 }
 
 // collect deletes an object if all its owners are gone, and otherwise removes
 // the references to deleted owners.
-func (c *controller) collect(ctx context.Context, s *store.Snapshot, r *api.Record, obj api.Object) error {
+func (c *controller) collect(ctx context.Context, s view, r *api.Record, obj api.Object) error {
 	v := checkOwners(s, obj)
 	c.recordInvalidOwners(obj, v.wrong)
 	if v.impossible || len(v.absent)+len(v.waiting) == 0 {
@@ -228,7 +243,7 @@ func (c *controller) collect(ctx context.Context, s *store.Snapshot, r *api.Reco
 }
 
 // blockers reports whether an object has dependents.
-func blockers(s *store.Snapshot, owner *api.Record) bool {
+func blockers(s view, owner *api.Record) bool {
 	for range s.OwnedBy(owner.Namespace, owner.UID, "") {
 		return true
 	}
@@ -237,7 +252,7 @@ func blockers(s *store.Snapshot, owner *api.Record) bool {
 
 // circular reports whether a dependent of the object is itself waiting for its
 // dependents, which may include the object.
-func circular(s *store.Snapshot, owner *api.Record) bool {
+func circular(s view, owner *api.Record) bool {
 	for r := range s.OwnedBy(owner.Namespace, owner.UID, "") {
 		if r.Index.Deleting && foreground(s, r) {
 			return true
@@ -261,7 +276,7 @@ func (c *controller) unblock(ctx context.Context, obj api.Object) error {
 }
 
 // finish continues a deletion that waits for dependents.
-func (c *controller) finish(ctx context.Context, s *store.Snapshot, r *api.Record, obj api.Object) error {
+func (c *controller) finish(ctx context.Context, s view, r *api.Record, obj api.Object) error {
 	switch f := obj.GetFinalizers(); {
 	case slices.Contains(f, metav1.FinalizerOrphanDependents):
 		for d := range s.OwnedBy(r.Namespace, r.UID, "") {
@@ -282,8 +297,11 @@ func (c *controller) finish(ctx context.Context, s *store.Snapshot, r *api.Recor
 
 // dependents deletes the dependents of an object in foreground deletion, and
 // reports whether any of them still blocks the deletion.
-func (c *controller) dependents(ctx context.Context, s *store.Snapshot, owner *api.Record) (held bool, err error) {
+func (c *controller) dependents(ctx context.Context, s view, owner *api.Record) (held bool, err error) {
 	for r := range s.OwnedBy(owner.Namespace, owner.UID, "") {
+		if err := ctx.Err(); err != nil {
+			return false, err
+		}
 		obj, err := s.Codec().Decode(r)
 		if err != nil {
 			return false, err
@@ -303,7 +321,7 @@ func (c *controller) dependents(ctx context.Context, s *store.Snapshot, owner *a
 }
 
 // disown removes the reference to an owner.
-func (c *controller) disown(ctx context.Context, s *store.Snapshot, r *api.Record, owner string) error {
+func (c *controller) disown(ctx context.Context, s view, r *api.Record, owner string) error {
 	obj, err := s.Codec().Decode(r)
 	if err != nil {
 		return err
