@@ -2,6 +2,7 @@ package api
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -55,4 +56,14 @@ type User struct {
 // Has reports whether the user is in a group.
 func (u User) Has(group string) bool {
 	return slices.Contains(u.Groups, group)
+}
+
+// QuotaName returns the name under which the user's share of a resource is counted. All service accounts of a namespace count as one
+// user, because a user who can create one account can create many.
+func (u User) QuotaName() string {
+	if rest, ok := strings.CutPrefix(u.Name, "system:serviceaccount:"); ok {
+		namespace, _, _ := strings.Cut(rest, ":")
+		return "system:serviceaccount:" + namespace
+	}
+	return u.Name
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/base/outbound"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster/restoreplan"
@@ -58,7 +59,8 @@ type Server struct {
 	Authorize func(u api.User, t api.Target, verb string) error
 	Log       *slog.Logger
 
-	survey survey
+	survey      survey
+	imageChecks keyed.Locks // by user
 
 	// mu allows one call of problems.Find at a time. It is never held while waiting for the network.
 	mu   sync.Mutex

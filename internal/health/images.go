@@ -18,6 +18,14 @@ func (s *Server) CheckImages(request *wherryv1.CheckImagesRequest, out wherryv1.
 	if err != nil {
 		return err
 	}
+	if !request.GetValidateOnly() {
+		// A check holds a version of the state for minutes, so a user's further checks wait without one.
+		unlock, err := s.imageChecks.Lock(ctx, user.QuotaName())
+		if err != nil {
+			return err
+		}
+		defer unlock()
+	}
 	mayRead, err := s.rights(ctx)
 	if err != nil {
 		return err

@@ -7,7 +7,10 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -89,6 +92,41 @@ func TestImageChecksFollowTheUsersRights(t *testing.T) {
 		c.user = "shop"
 		if got := namespacesOf(c.status().GetImageUpdates()); !slices.Equal(got, []string{"shop"}) {
 			c.t.Errorf("the status of a tenant has the images of %q, want only its own", got)
+		}
+	})
+}
+
+// stalledStream is a client that reads no response until resume is closed.
+type stalledStream struct {
+	checkStream
+	sends  *atomic.Int32
+	resume chan struct{}
+}
+
+func (s *stalledStream) Send(*wherryv1.CheckImagesResponse) error {
+	s.sends.Add(1)
+	<-s.resume
+	return nil
+}
+
+func TestUserRunsOneImageCheckAtATime(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		c.Images = &imageupdates.Checker{Store: c.Store, Nodes: noNodes{}}
+		stream := &stalledStream{checkStream: checkStream{t: c.t}, sends: new(atomic.Int32), resume: make(chan struct{})}
+		var checks sync.WaitGroup
+		for range 3 {
+			checks.Go(func() {
+				if err := c.CheckImages(&wherryv1.CheckImagesRequest{}, stream); err != nil {
+					c.t.Error(err)
+				}
+			})
+		}
+		synctest.Wait()
+		running := stream.sends.Load()
+		close(stream.resume)
+		checks.Wait()
+		if running != 1 || stream.sends.Load() != 3 {
+			c.t.Errorf("%d checks ran at once, and %d have answered; want 1 and 3", running, stream.sends.Load())
 		}
 	})
 }

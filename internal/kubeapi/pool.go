@@ -2,7 +2,6 @@ package kubeapi
 
 import (
 	"net/netip"
-	"strings"
 	"sync"
 	"time"
 
@@ -74,17 +73,10 @@ func (r *reservation) take(n int64) error {
 // leave returns the reservation to the pool.
 func (r *reservation) leave() { r.of.give(r.who, r.held) }
 
-// quotaUser returns the name under which a request's use is counted. All
-// service accounts of a namespace count as one user, because a user who can
-// create one account can create many. Anonymous requests are counted by client
-// address.
+// quotaUser returns the name under which a request's use is counted. Anonymous requests are counted by client address.
 func quotaUser(u api.User, address string) string {
-	if rest, ok := strings.CutPrefix(u.Name, "system:serviceaccount:"); ok {
-		namespace, _, _ := strings.Cut(rest, ":")
-		return "system:serviceaccount:" + namespace
-	}
 	if u.Name != authn.Anonymous {
-		return u.Name
+		return u.QuotaName()
 	}
 	from, err := netip.ParseAddrPort(address)
 	if err != nil {
