@@ -61,7 +61,7 @@ func (a *amounts) add(b amounts, sign int64) {
 		if a.other == nil {
 			a.other = map[corev1.ResourceName]int64{}
 		}
-		a.other[name] += sign * n
+		count(a.other, name, sign*n) // tenants choose the names, so none may stay behind
 	}
 }
 
