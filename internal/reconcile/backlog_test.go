@@ -96,14 +96,19 @@ func TestFullBacklogIsReplacedByAList(t *testing.T) {
 }
 
 func TestNamespacesTakeTurnsInTheQueue(t *testing.T) {
-	q := newQueue(1, (*Metrics)(nil).of("t"))
-	q.startWorker = func() {}
-	q.addAll([]Key{{"tenant", "a"}, {"tenant", "b"}, {"tenant", "c"}, {"victim", "x"}, {"victim", "y"}})
-	got := ""
-	for k, ok := q.take(); ok; k, ok = q.take() {
-		got += k.Name
-	}
-	if want := "axbyc"; got != want {
-		t.Errorf("the keys come in the order %s, want %s", got, want)
-	}
+	faketime.Test(t, func(t *testing.T) {
+		q := newQueue(1, (*Metrics)(nil).of("t"))
+		q.startWorker = func() {}
+		q.addAll([]Key{{"tenant", "a"}, {"tenant", "b"}, {"tenant", "c"}, {"victim", "x"}, {"victim", "y"}})
+		got := ""
+		for k, ok := q.take(); ok; k, ok = q.take() {
+			got += k.Name
+			if k.Namespace == "tenant" {
+				time.Sleep(queueTurn)
+			}
+		}
+		if want := "axybc"; got != want {
+			t.Errorf("the keys come in the order %s, want %s", got, want)
+		}
+	})
 }

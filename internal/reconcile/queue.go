@@ -10,6 +10,8 @@ import (
 const (
 	firstPause = 5 * time.Millisecond
 	lastPause  = time.Minute
+	// queueTurn is how long a namespace's keys come first. With one key for each turn, each quick key would wait for a slow key.
+	queueTurn = time.Second
 )
 
 // queue gives each key to one worker at a time. A key is queued only once, so the size is limited
@@ -30,6 +32,8 @@ type queue struct {
 	timers map[Key]*time.Timer
 	due    map[Key]time.Time
 	closed bool
+	// turnBegan is when the first namespace of turns got its first key in this turn, or zero.
+	turnBegan time.Time
 
 	metrics queueMetrics
 }
@@ -88,14 +92,21 @@ func (q *queue) take() (Key, bool) {
 
 // nextLocked removes the oldest key of the namespace whose turn it is.
 func (q *queue) nextLocked() Key {
+	now := time.Now()
+	switch {
+	case q.turnBegan.IsZero():
+		q.turnBegan = now
+	case now.Sub(q.turnBegan) >= queueTurn:
+		q.turns = append(q.turns[1:], q.turns[0])
+		q.turnBegan = now
+	}
 	namespace := q.turns[0]
-	q.turns = q.turns[1:]
 	keys := q.order[namespace]
+	q.order[namespace] = keys[1:]
 	if len(keys) == 1 {
 		delete(q.order, namespace)
-	} else {
-		q.order[namespace] = keys[1:]
-		q.turns = append(q.turns, namespace)
+		q.turns = q.turns[1:]
+		q.turnBegan = time.Time{}
 	}
 	return keys[0]
 }
