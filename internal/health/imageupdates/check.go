@@ -4,6 +4,7 @@ import (
 	"context"
 	"regexp"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -200,15 +201,24 @@ func (c *Checker) instances(w *workload, of container, pods []*corev1.Pod) []ins
 			all = append(all, i)
 		}
 	}
+	creds := w.credentials()
+	possibleNodes := sync.OnceValues(func() (now, later []string) { return c.possibleNodes(w) })
+	maySeeSecrets := func(pod *corev1.Pod) bool { // the node may have a pod of an older template
+		if creds.areKnownTo(pod) {
+			return true
+		}
+		now, later := possibleNodes()
+		return slices.Contains(now, pod.Spec.NodeName) || slices.Contains(later, pod.Spec.NodeName)
+	}
 	started := false
 	for _, pod := range pods {
-		if id := imageID(pod, of.name, of.image.text); id != "" {
+		if id := imageID(pod, of.name, of.image.text); id != "" && maySeeSecrets(pod) {
 			started = true
 			add(pod.Spec.NodeName, id)
 		}
 	}
 	if !started {
-		if possible, _ := c.possibleNodes(w); len(possible) > 0 {
+		if possible, _ := possibleNodes(); len(possible) > 0 {
 			add(possible[0], "")
 		}
 	}

@@ -121,6 +121,29 @@ func TestSecretsGoOnlyToNodesThatCouldRunTheWorkload(t *testing.T) {
 	})
 }
 
+func TestNewSecretGoesToNoFormerNode(t *testing.T) {
+	inCluster(t, func(c *testCluster) {
+		c.addLiar()
+		d := deployment("b/web", "app:1")
+		c.complete(d)
+		c.runOnLiar(d)
+		former := c.snapshot().Lookup(api.Key{Resource: "pods", Namespace: "b", Name: "web2"}).(*corev1.Pod).DeepCopy()
+		former.Status.ContainerStatuses[0].ImageID = "other"
+		c.put(former)
+		c.put(&corev1.Secret{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "b", Name: "new"}, Data: map[string][]byte{corev1.DockerConfigJsonKey: []byte("login")},
+		})
+		d = c.get("b/web")
+		d.Spec.Template.Spec.NodeName = "n1"
+		d.Spec.Template.Spec.ImagePullSecrets = []corev1.LocalObjectReference{{Name: "new"}}
+		c.complete(d)
+		c.outdated()
+		if len(c.questions) == 0 || len(c.second.questions) > 0 {
+			t.Errorf("n1 was asked %q, and n2 %q; want only n1", c.questions, c.second.questions)
+		}
+	})
+}
+
 func TestReaderGetsOnlyStoredResults(t *testing.T) {
 	inCluster(t, func(c *testCluster) {
 		c.push("app:1", "app:2")

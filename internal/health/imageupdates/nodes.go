@@ -10,6 +10,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -61,8 +62,9 @@ func (w *workload) needs() (needs placement.Needs, topologies [][]corev1.Topolog
 		needs.Ties = append(needs.Ties, placement.RulesOf(&corev1.PodSpec{NodeSelector: class.Scheduling.NodeSelector}))
 		needs.Tolerations = slices.Concat(needs.Tolerations, class.Scheduling.Tolerations)
 	}
-	if pods := w.pods(); len(pods) > 0 { // a webhook may add tolerations
-		needs.Tolerations = slices.Concat(needs.Tolerations, pods[0].Spec.Tolerations)
+	pods := w.pods()
+	if i := slices.IndexFunc(pods, podstate.Active); i >= 0 { // a webhook may add tolerations
+		needs.Tolerations = slices.Concat(needs.Tolerations, pods[i].Spec.Tolerations)
 	}
 	for _, v := range w.commonVolumes() {
 		classKey := api.Key{Resource: "storageclasses.storage.k8s.io", Name: v.Spec.StorageClassName}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/autoupdate"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
 	"github.com/wherry-project/wherry/internal/routing"
@@ -222,7 +223,16 @@ func imageID(pod *corev1.Pod, name, image string) string {
 type credentials struct {
 	// id names the Secrets with their namespace, so no two namespaces have the same id. It is empty without Secrets.
 	id      string
+	names   []corev1.LocalObjectReference
 	configs [][]byte
+}
+
+// areKnownTo reports whether a pod's node may read all the Secrets anyway.
+func (c credentials) areKnownTo(pod *corev1.Pod) bool {
+	isNew := func(name corev1.LocalObjectReference) bool {
+		return podstate.Done(pod) || !slices.Contains(pod.Spec.ImagePullSecrets, name)
+	}
+	return !slices.ContainsFunc(c.names, isNew)
 }
 
 // credentials returns the pull secrets that a new pod would get. If the template names none, the service account's secrets apply.
@@ -249,6 +259,7 @@ func (w *workload) credentials() credentials {
 		size += len(config)
 		if len(config) > 0 && size <= maxCredentialBytes {
 			c.id += w.key.Namespace + "/" + name.Name + " "
+			c.names = append(c.names, name)
 			c.configs = append(c.configs, config)
 		}
 	}
