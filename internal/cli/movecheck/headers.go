@@ -89,6 +89,11 @@ func (s *survey) passesHeader(r *route, header string) bool {
 		next := slices.DeleteFunc(slices.Clone(s.routes), func(other *route) bool { return !other.succeeds(r) })
 		return len(next) == 0 || slices.ContainsFunc(next, func(other *route) bool { return s.passesHeader(other, header) })
 	}
+	return r.passesHeader(header)
+}
+
+// passesHeader reports whether a route that Wherry serves would pass a client's header to the application.
+func (r *route) passesHeader(header string) bool {
 	if namesHeader(splitList(strings.Join(r.annotated("auth-response-headers"), ",")), header) {
 		return false
 	}

@@ -320,6 +320,21 @@ func TestLoginIsReplacedOnlyWithItsHeaders(t *testing.T) {
 	}
 }
 
+func TestFilterReplacesALoginOnlyWithItsHeaders(t *testing.T) {
+	policy := manifest("gateway.envoyproxy.io/v1alpha1/SecurityPolicy", "p",
+		"targetRefs: [{"+onRoute+"}], extAuth: {http: {headersToBackend: [Remote-User, Remote-Groups]}}")
+	with := func(http string) string {
+		filter := "filters: [{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: sso, port: 80}, http: {" + http + "}}}]"
+		return annotate(httpRoute(filter), "APP", "") + policy
+	}
+	const both = "allowedResponseHeaders: [Remote-User, Remote-Groups]"
+	expectFindings(t, []findingCase{
+		{"both headers", with(both), Open, ""},
+		{"one header", with("allowedResponseHeaders: [Remote-User]"), Open, "Remote-Groups"},
+		{"Anubis is no login", with(both + ", path: /.within.website/x/cmd/anubis/api/check"), Open, "auth-url"},
+	})
+}
+
 // The tunnel of a public class reaches every class at the same address, and its pod is in the usual list of private networks.
 func TestAllowListSeesTheTunnelOfAnotherClass(t *testing.T) {
 	const privateNetworks = nginx + "allowlist-source-range: '10.0.0.0/8,192.168.0.0/16'"

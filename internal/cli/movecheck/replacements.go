@@ -97,16 +97,17 @@ func (r *route) hasLogin() bool {
 	}
 	rules := at(r.spec(), "rules")
 	isOpen := func(rule any) bool {
-		return !has(rule, "filters.externalAuth") || mentions(text(rule, "filters.externalAuth.backendRef.name"), bouncers)
+		server := "http://" + text(rule, "filters.externalAuth.backendRef.name") + text(rule, "filters.externalAuth.http.path")
+		return !has(rule, "filters.externalAuth") || isFilterServer(server)
 	}
 	return len(rules) > 0 && !slices.ContainsFunc(rules, isOpen)
 }
 
-// passesOneOf reports whether a route with auth-url would pass a client's own value of one of some headers to the application.
+// passesOneOf reports whether a route that asks an authentication server would pass a client's own value of one of some headers to
+// the application.
 func (r *route) passesOneOf(headers []string) bool {
-	replaced := splitList(strings.ToLower(strings.Join(r.annotated("auth-response-headers"), ",")))
-	passes := func(name string) bool { return !slices.Contains(replaced, strings.ToLower(name)) }
-	return len(r.annotated("auth-url")) > 0 && slices.ContainsFunc(headers, passes)
+	asksServer := len(r.annotated("auth-url")) > 0 || has(r.spec(), "rules.filters.externalAuth")
+	return asksServer && slices.ContainsFunc(headers, r.passesHeader)
 }
 
 func (r *route) demandsCertificate() bool {
