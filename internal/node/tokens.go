@@ -33,6 +33,9 @@ const (
 	tokenCheckInterval = 10 * time.Second
 	// tokensFormat is the format of the token file.
 	tokensFormat = 1
+	// The node holds all tokens outside the pods' limits, and writes them all after each change. maxAudience is in bytes.
+	maxPodTokens = 64
+	maxAudience  = 512
 )
 
 // tokenName identifies a token by its pod, audience and lifetime.
@@ -97,8 +100,14 @@ func (t *tokens) get(
 	have, ok := t.held[name]
 	now := t.now().Round(0)
 	due := t.dueLocked(have, now)
+	isFull := !ok && t.countLocked(name.Pod) >= maxPodTokens
 	t.mu.Unlock()
-	if ok && !due {
+	switch {
+	case len(name.Audience) > maxAudience:
+		return "", fmt.Errorf("the audience has %d bytes: shorten it to %d", len(name.Audience), maxAudience)
+	case isFull:
+		return "", fmt.Errorf("a pod can have %d different tokens: use fewer audiences and values of expirationSeconds", maxPodTokens)
+	case ok && !due:
 		return have.Token, nil
 	}
 	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
@@ -135,6 +144,16 @@ func (t *tokens) get(
 	t.mu.Unlock()
 	t.save.Send()
 	return have.Token, nil
+}
+
+// countLocked returns the number of a pod's tokens.
+func (t *tokens) countLocked(pod string) (count int) {
+	for name := range t.held {
+		if name.Pod == pod {
+			count++
+		}
+	}
+	return count
 }
 
 // refreshAt returns when to replace a token, with jitter so that the pods' requests are spread.

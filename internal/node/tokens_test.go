@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
@@ -111,6 +113,27 @@ func TestTokensAreReplacedInTime(t *testing.T) {
 
 // After a boot, pods wait for the pod network before they get a worker. They keep their previous
 // tokens.
+func TestTokensOfAPodAreLimited(t *testing.T) {
+	s := newTokens(func(context.Context, string, string, *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
+		return &authenticationv1.TokenRequest{Status: authenticationv1.TokenRequestStatus{Token: "token"}}, nil
+	}, nil)
+	expect := func(pod types.UID, audience string, wantsToken bool) {
+		t.Helper()
+		_, err := s.get(t.Context(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: pod}},
+			&corev1.ServiceAccountTokenProjection{Audience: audience})
+		if (err == nil) != wantsToken {
+			t.Errorf("pod %s, audience %.10s: got %v, want a token: %t", pod, audience, err, wantsToken)
+		}
+	}
+	expect("a", strings.Repeat("x", maxAudience+1), false)
+	for i := range maxPodTokens {
+		expect("a", fmt.Sprint(i), true)
+	}
+	expect("a", "another", false)
+	expect("a", "0", true)
+	expect("b", "another", true)
+}
+
 func TestWaitingPodsKeepTheirTokens(t *testing.T) {
 	n := New(Config{}, Parts{Log: slog.New(slog.DiscardHandler)})
 	waits := tokenName{Pod: "waits"}

@@ -131,7 +131,8 @@ func TestNewSecretGoesToNoFormerNode(t *testing.T) {
 		former.Status.ContainerStatuses[0].ImageID = "other"
 		c.put(former)
 		c.put(&corev1.Secret{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "b", Name: "new"}, Data: map[string][]byte{corev1.DockerConfigJsonKey: []byte("login")},
+			ObjectMeta: metav1.ObjectMeta{Namespace: "b", Name: "new"},
+			Data:       map[string][]byte{corev1.DockerConfigJsonKey: []byte("login")},
 		})
 		d = c.get("b/web")
 		d.Spec.Template.Spec.NodeName = "n1"

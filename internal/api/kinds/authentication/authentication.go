@@ -42,6 +42,9 @@ func DefaultTokenRequest(r *authenticationv1.TokenRequest) {
 	api.SetDefault(&r.Spec.ExpirationSeconds, int64(defaultSeconds))
 }
 
+// maxAudiences limits all audiences of a token, in bytes. The token can be eight times as long, and must fit into a request's header.
+const maxAudiences = 4 << 10
+
 // ValidateTokenRequest validates a defaulted TokenRequest.
 func ValidateTokenRequest(r *authenticationv1.TokenRequest) field.ErrorList {
 	var errs field.ErrorList
@@ -52,10 +55,15 @@ func ValidateTokenRequest(r *authenticationv1.TokenRequest) field.ErrorList {
 	} else if seconds > maxSeconds {
 		errs = append(errs, field.Invalid(path, seconds, "may not specify a duration larger than 2^32 seconds"))
 	}
+	bytes := 0
 	for i, a := range r.Spec.Audiences {
+		bytes += len(a)
 		if a == "" {
 			errs = append(errs, field.Invalid(spec.Child("audiences").Index(i), a, "must not be empty"))
 		}
+	}
+	if bytes > maxAudiences {
+		errs = append(errs, field.TooLong(spec.Child("audiences"), nil, maxAudiences))
 	}
 	return errs
 }
