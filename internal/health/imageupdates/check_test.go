@@ -128,15 +128,25 @@ func TestNewSecretGoesToNoFormerNode(t *testing.T) {
 		c.complete(d)
 		c.runOnLiar(d)
 		former := c.snapshot().Lookup(api.Key{Resource: "pods", Namespace: "b", Name: "web2"}).(*corev1.Pod).DeepCopy()
+		former.Name = "earlier" // the first pod lends its tolerations
 		former.Status.ContainerStatuses[0].ImageID = "other"
+		former.Spec.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
 		c.put(former)
+		c.put(&corev1.Node{
+			ObjectMeta: metav1.ObjectMeta{Name: "n2"},
+			Spec:       corev1.NodeSpec{Taints: []corev1.Taint{{Key: "untrusted", Effect: corev1.TaintEffectNoExecute}}},
+		})
 		c.put(&corev1.Secret{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "b", Name: "new"},
 			Data:       map[string][]byte{corev1.DockerConfigJsonKey: []byte("login")},
 		})
 		d = c.get("b/web")
-		d.Spec.Template.Spec.NodeName = "n1"
 		d.Spec.Template.Spec.ImagePullSecrets = []corev1.LocalObjectReference{{Name: "new"}}
+		c.put(d)
+		c.outdated()
+		if len(c.second.questions) > 0 {
+			t.Errorf("during the rollout, n2 was asked %q", c.second.questions)
+		}
 		c.complete(d)
 		c.outdated()
 		if len(c.questions) == 0 || len(c.second.questions) > 0 {
@@ -329,6 +339,22 @@ func TestCancelledChecksDelayNoOtherNamespace(t *testing.T) {
 		}
 		if took := time.Since(began); took > 2*requestGap {
 			c.Errorf("two questions of another namespace took %v, want at most %v", took, 2*requestGap)
+		}
+	})
+}
+
+func TestObjectsWithManyOwnersAreNotProcessedForEach(t *testing.T) {
+	inCluster(t, func(c *testCluster) {
+		d := deployment("b/web", "app:1")
+		c.complete(d)
+		meta := metav1.ObjectMeta{Namespace: "b", Name: "shared"}
+		meta.OwnerReferences = []metav1.OwnerReference{{UID: d.UID}, {UID: "x"}, {UID: "y"}}
+		before := workloadAt(c.snapshot(), api.Key{Resource: "deployments.apps", Namespace: "b", Name: "web"})
+		c.put(&appsv1.ReplicaSet{ObjectMeta: meta, Spec: appsv1.ReplicaSetSpec{Template: d.Spec.Template}})
+		c.put(&corev1.Pod{ObjectMeta: meta, Spec: corev1.PodSpec{NodeName: "n1"}})
+		after := workloadAt(c.snapshot(), before.key)
+		if len(after.pods()) != len(before.pods()) || len(after.history()) != len(before.history()) {
+			t.Errorf("the workload has %d pods and the history %q", len(after.pods()), after.history())
 		}
 	})
 }

@@ -62,8 +62,11 @@ func (w *workload) needs() (needs placement.Needs, topologies [][]corev1.Topolog
 		needs.Ties = append(needs.Ties, placement.RulesOf(&corev1.PodSpec{NodeSelector: class.Scheduling.NodeSelector}))
 		needs.Tolerations = slices.Concat(needs.Tolerations, class.Scheduling.Tolerations)
 	}
+	// A webhook may add tolerations. Those of an older pod must not admit a node to newer pull secrets.
 	pods := w.pods()
-	if i := slices.IndexFunc(pods, podstate.Active); i >= 0 { // a webhook may add tolerations
+	creds := w.credentials()
+	isCurrent := func(pod *corev1.Pod) bool { return podstate.Active(pod) && creds.areKnownTo(pod) }
+	if i := slices.IndexFunc(pods, isCurrent); i >= 0 {
 		needs.Tolerations = slices.Concat(needs.Tolerations, pods[i].Spec.Tolerations)
 	}
 	for _, v := range w.commonVolumes() {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -95,7 +96,7 @@ func (w *workload) history() []string {
 		}
 	}
 	for _, resource := range []string{replicaSets, "controllerrevisions.apps"} {
-		for r := range w.snap.OwnedBy(w.key.Namespace, string(w.GetUID()), resource) {
+		for r := range w.ownedBy(string(w.GetUID()), resource) {
 			switch revision := w.snap.Lookup(r.Key).(type) {
 			case *appsv1.ReplicaSet:
 				add(&revision.Spec.Template)
@@ -113,12 +114,10 @@ func (w *workload) history() []string {
 // tried has images that a workload has had.
 type tried []string
 
-// has reports whether a digest in the repository of an image was tried.
-func (t tried) has(current image, digest string) bool {
-	return slices.ContainsFunc(t, func(text string) bool {
-		old, ok := parseImage(text)
-		return ok && old.repository == current.repository && old.digest == digest
-	})
+// has reports whether an image with a digest was tried, from any repository.
+func (t tried) has(digest string) bool {
+	suffix := "@" + digest
+	return slices.ContainsFunc(t, func(text string) bool { return strings.HasSuffix(text, suffix) })
 }
 
 // target is the next image of a container. The tag stays.
@@ -157,7 +156,7 @@ func planUpdate(w *workload, r result) plan {
 		if !c.pinned {
 			pins = append(pins, target{container: c, digest: f.Moved.From, reporter: f.Moved.Reporter})
 		}
-		if old.has(c.image, f.Moved.To) {
+		if old.has(f.Moved.To) {
 			p.held[c.name] = "the new digest of " + c.image.tag + " was rolled back, and is not tried again"
 		} else {
 			p.targets = append(p.targets, target{container: c, digest: f.Moved.To, reporter: f.Moved.Reporter})

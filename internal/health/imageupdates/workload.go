@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
@@ -164,10 +165,17 @@ type container struct {
 
 func (w *workload) containers() []container {
 	var all []container
+	parsed := 0 // also invalid names count, because parsing is slow
 	pins := projects.PinsOf(savedobjects.TemplateOf(w.Object).Annotations)
 	for _, c := range slices.Concat(w.spec.Containers, w.spec.InitContainers) {
-		pulled := c.ImagePullPolicy != corev1.PullNever && c.Image != routing.Image
-		if i, ok := parseImage(c.Image); ok && pulled && len(all) < maxContainers {
+		if c.ImagePullPolicy == corev1.PullNever || c.Image == routing.Image {
+			continue
+		}
+		parsed++
+		if parsed > maxContainers {
+			break
+		}
+		if i, ok := parseImage(c.Image); ok {
 			pinned := i.digest != "" || pins[c.Image].ID != ""
 			all = append(all, container{name: c.Name, image: i, policy: c.ImagePullPolicy, pinned: pinned})
 		}
@@ -181,17 +189,32 @@ func (w *workload) fingerprint() string {
 	return fmt.Sprintf("%x", sum[:8])
 }
 
+// maxOwners limits the owners of a workload's revisions and pods, which usually have one. An object that named all owners of its
+// namespace would be processed once for each of them.
+const maxOwners = 2
+
+// ownedBy returns the records of a resource that the workload, or one of its dependents, owns.
+func (w *workload) ownedBy(uid, resource string) iter.Seq[*api.Record] {
+	return func(yield func(*api.Record) bool) {
+		for r := range w.snap.OwnedBy(w.key.Namespace, uid, resource) {
+			if len(r.Index.Owners) <= maxOwners && !yield(r) {
+				return
+			}
+		}
+	}
+}
+
 // pods returns the workload's pods that have a node.
 func (w *workload) pods() []*corev1.Pod {
 	owners := []string{string(w.GetUID())}
 	for _, resource := range []string{replicaSets, jobs} {
-		for r := range w.snap.OwnedBy(w.key.Namespace, string(w.GetUID()), resource) {
+		for r := range w.ownedBy(string(w.GetUID()), resource) {
 			owners = append(owners, r.UID)
 		}
 	}
 	var pods []*corev1.Pod
 	for _, uid := range owners {
-		for r := range w.snap.OwnedBy(w.key.Namespace, uid, "pods") {
+		for r := range w.ownedBy(uid, "pods") {
 			if pod, ok := w.snap.Lookup(r.Key).(*corev1.Pod); ok && pod.Spec.NodeName != "" {
 				pods = append(pods, pod)
 			}
@@ -229,8 +252,9 @@ type credentials struct {
 
 // areKnownTo reports whether a pod's node may read all the Secrets anyway.
 func (c credentials) areKnownTo(pod *corev1.Pod) bool {
+	named := pod.Spec.ImagePullSecrets[:min(len(pod.Spec.ImagePullSecrets), maxPullSecrets)]
 	isNew := func(name corev1.LocalObjectReference) bool {
-		return podstate.Done(pod) || !slices.Contains(pod.Spec.ImagePullSecrets, name)
+		return podstate.Done(pod) || !slices.Contains(named, name)
 	}
 	return !slices.ContainsFunc(c.names, isNew)
 }
