@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/gen/internalv1"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 // maxEvents bounds the Events that wait while no member can be reached. The oldest are dropped.
@@ -35,7 +36,7 @@ func newOutbox(changed *broadcast, log *slog.Logger) *Outbox {
 // node, so its object may be deleted.
 func (o *Outbox) Report(pod *corev1.Pod, status *corev1.PodStatus, terminated bool) error {
 	if status.Size() > MaxStatus {
-		status = abridged(status)
+		status = abridged(pod, status)
 	}
 	a, err := anyOf(status)
 	if err != nil {
@@ -56,10 +57,11 @@ func (o *Outbox) Report(pod *corev1.Pod, status *corev1.PodStatus, terminated bo
 const MaxStatus = 1 << 20
 
 // abridged returns a status without the parts whose size the pod's spec determines.
-func abridged(s *corev1.PodStatus) *corev1.PodStatus {
+func abridged(pod *corev1.Pod, s *corev1.PodStatus) *corev1.PodStatus {
 	out := &corev1.PodStatus{
 		Phase: s.Phase, Reason: s.Reason, Message: "The status of the containers is too large to be reported.", StartTime: s.StartTime,
 		HostIP: s.HostIP, HostIPs: s.HostIPs, PodIP: s.PodIP, PodIPs: s.PodIPs, ObservedGeneration: s.ObservedGeneration,
+		Resources: podspec.HeldTotal(&corev1.Pod{Spec: pod.Spec, Status: *s}), // an unfinished resize frees no quota
 	}
 	for _, c := range s.Conditions {
 		c.Message = ""
