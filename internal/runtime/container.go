@@ -228,7 +228,7 @@ type Container struct {
 	// Upper is the writable layer on the host. UpperRetained means that it is in ContainerConfig.LayerDir.
 	Upper         string
 	UpperRetained bool
-	// UID, GID and Groups are the IDs with which the program runs.
+	// UID, GID and Groups are the IDs with which the program runs. Groups has at most the first MaxReportedGroups.
 	UID, GID int
 	Groups   []int
 	// Warnings list the settings that the machine did not permit.
@@ -318,3 +318,6 @@ func (c ContainerConfig) Validate() error {
 	}
 	return nil
 }
+
+// MaxReportedGroups limits Container.Groups. A pod can have thousands of groups, and the status of each container repeats them.
+const MaxReportedGroups = 64

@@ -116,7 +116,8 @@ func (s *sandbox) fromRecord(rec shim.Record) (*container, error) {
 			State: runtime.Running, PID: rec.Launched.PID, StartedAt: rec.StartedAt,
 			LogPath: rec.Create.LogPath, Cgroup: rec.Create.Launch.Cgroup,
 			Upper: filepath.Join(cmp.Or(cfg.LayerDir, rec.Create.Launch.Dir), "upper"), UpperRetained: cfg.LayerDir != "",
-			UID: rec.Launched.UID, GID: rec.Launched.GID, Groups: rec.Launched.Groups, Warnings: rec.Launched.Warnings,
+			UID: rec.Launched.UID, GID: rec.Launched.GID, Warnings: rec.Launched.Warnings,
+			Groups: slices.Clone(rec.Launched.Groups[:min(len(rec.Launched.Groups), runtime.MaxReportedGroups)]),
 		},
 	}, nil
 }
