@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	goruntime "runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -389,6 +390,26 @@ func TestLogTailBeginsAnywhere(t *testing.T) {
 			t.Errorf("lastWords(%q) = %q, want the last line at its end", log[i:], got)
 		}
 	}
+}
+
+func TestLastWordsDoNotRetainTheLog(t *testing.T) {
+	const runs = 500
+	log := []byte("2026-01-02T03:04:05Z stdout F " + strings.Repeat("x", 256<<10) + "\n")
+	heap := func() int64 {
+		var stats goruntime.MemStats
+		goruntime.GC()
+		goruntime.ReadMemStats(&stats)
+		return int64(stats.HeapAlloc)
+	}
+	before := heap()
+	var held []string
+	for range runs {
+		held = append(held, lastWords(log))
+	}
+	if grown := heap() - before; grown > runs*int64(len(log))/2 || len(held[0]) != maxLogMessage {
+		t.Errorf("%d messages of %d bytes retain %d bytes", len(held), len(held[0]), grown)
+	}
+	goruntime.KeepAlive(held)
 }
 
 func TestVolumeTranslation(t *testing.T) {

@@ -236,5 +236,6 @@ func lastWords(log []byte) string {
 		}
 	}
 	text := b.String()
-	return strings.ToValidUTF8(text[max(0, len(text)-maxLogMessage):], "\ufffd")
+	last := strings.Clone(text[max(0, len(text)-maxLogMessage):]) // each ended run retains its message
+	return strings.ToValidUTF8(last, "\ufffd")
 }
