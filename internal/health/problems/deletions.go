@@ -20,6 +20,10 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
 )
 
+// maxWaitingOwners limits the owners of a namespace whose dependents count as their cause. Owners can form a chain of any length, which
+// each finding follows to its root.
+const maxWaitingOwners = 200
+
 // checkDeletions reports the objects that stay Terminating.
 func checkDeletions(s *search) {
 	var stuck []*Finding
@@ -37,10 +41,14 @@ func checkDeletions(s *search) {
 	}
 	apiDown := firstWithReason(s, reasonAPIDown)
 	alike := firstOfGroup[[2]string]{} // one missing controller holds many objects
+	waitingOwners := map[string]int{}  // by namespace
 	for _, f := range stuck {
 		r, _ := s.snap.Get(f.Key)
 		f.blame(contents[f.Key])
-		f.blame(dependents[ownerID{r.Namespace, r.UID}])
+		if dependent := dependents[ownerID{r.Namespace, r.UID}]; dependent != nil && waitingOwners[r.Namespace] < maxWaitingOwners {
+			waitingOwners[r.Namespace]++
+			f.blame(dependent)
+		}
 		switch f.Resource {
 		case volumeClaims:
 			explainHeldClaim(s, f)

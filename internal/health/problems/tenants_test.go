@@ -348,6 +348,25 @@ func TestManyHostsDelayNoSearch(t *testing.T) {
 	}
 }
 
+func TestChainOfOwnersDelaysNoSearch(t *testing.T) {
+	chain := patch{}
+	for i := range 2 * maxWaitingOwners {
+		chain[fmt.Sprint("event ", i)] = patchOf(fmt.Sprintf(`{kind: Event, metadata: {name: e%d, finalizers: [example.com/hold],
+			deletionTimestamp: "2030-01-01T11:00:00Z", ownerReferences: [{uid: Event/e%d}]}}`, i, i-1))
+	}
+	longest := 0
+	for _, f := range broken(t, chain).Findings {
+		depth := 0
+		for ; f.Parent != nil; f = f.Parent {
+			depth++
+		}
+		longest = max(longest, depth)
+	}
+	if longest < 2 || longest > maxWaitingOwners+1 {
+		t.Errorf("a finding has %d causes above it", longest)
+	}
+}
+
 // The cache of compiled selectors is small, so every search compiles the selectors of waiting pods again.
 func TestCompilingSelectorsDelaysNoSearch(t *testing.T) {
 	x := &deviceIndex{
