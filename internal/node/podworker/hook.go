@@ -32,6 +32,7 @@ const (
 type hookRunner struct {
 	runtime runtime.Runtime
 	tasks   *tasks
+	slots   probes.Slots
 }
 
 // postStart runs the postStart hook, if there is one, in the background. The container counts as
@@ -111,10 +112,11 @@ func (r hookRunner) hook(
 	case h.HTTPGet != nil:
 		return func(ctx context.Context) error {
 			target, err := httpTarget(h.HTTPGet, spec, address, hookAgent)
-			if err == nil {
-				_, _, err = target.Get(ctx)
+			if err != nil {
+				return err
 			}
-			return err
+			noSlot := r.slots.Do(ctx, func() { _, _, err = target.Get(ctx) })
+			return errors.Join(noSlot, err)
 		}
 	case h.Sleep != nil:
 		return func(ctx context.Context) error {

@@ -34,6 +34,7 @@ type prober struct {
 	runtime runtime.Runtime
 	tasks   *tasks
 	metrics *ProbeMetrics
+	slots   probes.Slots
 
 	running map[probeKey]context.CancelFunc
 }
@@ -100,6 +101,9 @@ func (r *prober) start(ctx context.Context, p *podRecord, c *container, k probeK
 		Successes: int(max(probe.SuccessThreshold, 1)),
 		Failures:  int(max(probe.FailureThreshold, 1)),
 		Eager:     k == startup || awaitsReadiness,
+	}
+	if probe.HTTPGet != nil || probe.GRPC != nil {
+		cfg.Slots = r.slots
 	}
 	uid := p.uid()
 	cfg.PausedSince = func(t time.Time) bool { return r.runtime.PausedSince(uid, t) }

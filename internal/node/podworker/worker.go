@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/faults"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
+	"github.com/wherry-project/wherry/internal/node/probes"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
@@ -173,7 +174,7 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		log:       w.log,
 		attempts:  map[string]*pullAttempt{},
 	}
-	hooks := hookRunner{runtime: n.Runtime, tasks: w.tasks}
+	hooks := hookRunner{runtime: n.Runtime, tasks: w.tasks, slots: probes.NewSlots()}
 	w.starter = &starter{
 		runtime:  n.Runtime,
 		images:   n.Images,
@@ -195,6 +196,7 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		tasks:         w.tasks,
 	}
 	w.prober = &prober{
+		slots:   probes.NewSlots(),
 		runtime: n.Runtime,
 		tasks:   w.tasks,
 		metrics: n.Probes,

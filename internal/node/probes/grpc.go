@@ -3,6 +3,7 @@ package probes
 import (
 	"context"
 	"fmt"
+	"net"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -17,7 +18,9 @@ import (
 // about the named service. agent is the User-Agent.
 func GRPC(address, service, agent string) Check {
 	return func(ctx context.Context) (Result, string) {
-		conn, err := grpc.NewClient("passthrough:///"+address,
+		var limit budget
+		dial := func(ctx context.Context, address string) (net.Conn, error) { return limit.dial(ctx, "tcp", address) }
+		conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithContextDialer(dial),
 			grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithUserAgent(agent), grpc.WithNoProxy(),
 			grpc.WithMaxHeaderListSize(connlimit.MaxResponseHeader), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxBody)))
 		if err != nil {

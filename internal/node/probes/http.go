@@ -67,6 +67,7 @@ func (h HTTP) Get(ctx context.Context) (status int, body string, err error) {
 		r.Header.Del("Accept")
 	}
 	transport := &http.Transport{
+		DialContext:            new(budget).dial,
 		DisableKeepAlives:      true,
 		MaxResponseHeaderBytes: connlimit.MaxResponseHeader,
 		// As in Kubernetes, the address is the identity.

@@ -52,6 +52,8 @@ type Config struct {
 	Eager bool
 	// PausedSince, if not nil, reports whether the node has paused the program since a time. No check counts that overlaps a pause.
 	PausedSince func(time.Time) bool
+	// Slots may be nil. The wait for a slot does not count against Timeout.
+	Slots Slots
 }
 
 // pausePoll is how often a probe asks whether its program is still paused.
@@ -84,11 +86,16 @@ func Run(ctx context.Context, cfg Config, started time.Time, check Check, report
 				return
 			}
 		}
-		began := time.Now()
-		limited, cancel := context.WithTimeout(ctx, cfg.Timeout)
-		result, output := check(limited)
-		cancel()
-		if ctx.Err() != nil {
+		var began time.Time
+		var result Result
+		var output string
+		err := cfg.Slots.Do(ctx, func() {
+			began = time.Now()
+			limited, cancel := context.WithTimeout(ctx, cfg.Timeout)
+			defer cancel()
+			result, output = check(limited)
+		})
+		if err != nil || ctx.Err() != nil {
 			return
 		}
 		if cfg.pausedSince(began) {
