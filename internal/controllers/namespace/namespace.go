@@ -185,6 +185,9 @@ func (c *controller) report(ctx context.Context, codec *api.Codec, ns *corev1.Na
 	return ignore(err)
 }
 
+// maxFinalizers limits the finalizers that a condition names, because each object can have its own.
+const maxFinalizers = 20
+
 // held counts the deleted objects that wait for each finalizer.
 func held(codec *api.Codec, left map[string][]*api.Record) []string {
 	count := map[string]int{}
@@ -207,6 +210,9 @@ func held(codec *api.Codec, left map[string][]*api.Record) []string {
 		out = append(out, fmt.Sprintf("%s in %d resource instances", f, n))
 	}
 	sort.Strings(out)
+	if more := len(out) - maxFinalizers; more > 0 {
+		out = append(out[:maxFinalizers], fmt.Sprintf("and %d more finalizers", more))
+	}
 	return out
 }
 

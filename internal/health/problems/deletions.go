@@ -20,10 +20,6 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
 )
 
-// maxWaitingOwners limits the owners of a namespace whose dependents count as their cause. Owners can form a chain of any length, which
-// each finding follows to its root.
-const maxWaitingOwners = 200
-
 // checkDeletions reports the objects that stay Terminating.
 func checkDeletions(s *search) {
 	var stuck []*Finding
@@ -41,14 +37,10 @@ func checkDeletions(s *search) {
 	}
 	apiDown := firstWithReason(s, reasonAPIDown)
 	alike := firstOfGroup[[2]string]{} // one missing controller holds many objects
-	waitingOwners := map[string]int{}  // by namespace
 	for _, f := range stuck {
 		r, _ := s.snap.Get(f.Key)
 		f.blame(contents[f.Key])
-		if dependent := dependents[ownerID{r.Namespace, r.UID}]; dependent != nil && waitingOwners[r.Namespace] < maxWaitingOwners {
-			waitingOwners[r.Namespace]++
-			f.blame(dependent)
-		}
+		f.blame(dependents[ownerID{r.Namespace, r.UID}])
 		switch f.Resource {
 		case volumeClaims:
 			explainHeldClaim(s, f)
@@ -67,14 +59,20 @@ type ownerID struct {
 	uid       string
 }
 
-// terminating yields the objects of all resources that are being deleted.
+// maxTerminating limits the objects of one resource and namespace that a search reports. No quota counts Events, and their owners can
+// form a chain that each finding follows to its root.
+const maxTerminating = 500
+
+// terminating yields the objects of all resources that are being deleted, up to maxTerminating.
 func terminating(snap *store.Snapshot) iter.Seq2[*api.Record, api.Object] {
 	return func(yield func(*api.Record, api.Object) bool) {
 		for _, resource := range slices.Sorted(snap.Resources()) {
+			perNamespace := map[string]int{}
 			for r := range snap.Raw().Scan(resource, "", api.Key{}) {
-				if !r.Index.Deleting {
+				if !r.Index.Deleting || perNamespace[r.Namespace] == maxTerminating {
 					continue
 				}
+				perNamespace[r.Namespace]++
 				obj := snap.Lookup(r.Key)
 				if obj == nil || obj.GetDeletionTimestamp() == nil {
 					continue

@@ -350,9 +350,9 @@ func TestManyHostsDelayNoSearch(t *testing.T) {
 
 func TestChainOfOwnersDelaysNoSearch(t *testing.T) {
 	chain := patch{}
-	for i := range 2 * maxWaitingOwners {
-		chain[fmt.Sprint("event ", i)] = patchOf(fmt.Sprintf(`{kind: Event, metadata: {name: e%d, finalizers: [example.com/hold],
-			deletionTimestamp: "2030-01-01T11:00:00Z", ownerReferences: [{uid: Event/e%d}]}}`, i, i-1))
+	for i := range 2 * maxTerminating {
+		chain[fmt.Sprint("event ", i)] = patchOf(fmt.Sprintf(`{kind: Event, metadata: {name: e%04d, finalizers: [example.com/hold],
+			deletionTimestamp: "2030-01-01T11:00:00Z", ownerReferences: [{uid: Event/e%04d}]}}`, i, i-1))
 	}
 	longest := 0
 	for _, f := range broken(t, chain).Findings {
@@ -362,7 +362,7 @@ func TestChainOfOwnersDelaysNoSearch(t *testing.T) {
 		}
 		longest = max(longest, depth)
 	}
-	if longest < 2 || longest > maxWaitingOwners+1 {
+	if longest < 2 || longest > maxTerminating+1 {
 		t.Errorf("a finding has %d causes above it", longest)
 	}
 }
