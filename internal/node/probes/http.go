@@ -19,6 +19,9 @@ import (
 // maxBody is how much of a response body is read, in bytes.
 const maxBody = 10 << 10
 
+// maxRequest limits HTTP.size. The client retains several copies of the request for each redirect.
+const maxRequest = 16 << 10
+
 // maxRedirects is the maximum number of redirects followed within one host.
 const maxRedirects = 10
 
@@ -47,9 +50,23 @@ func (h HTTP) URL() string {
 	return u.String()
 }
 
+// size returns the bytes of the request's parts that the pod's author chooses.
+func (h HTTP) size() int {
+	size := len(h.Host) + len(h.Path)
+	for name, values := range h.Header {
+		for _, value := range values {
+			size += len(name) + len(value)
+		}
+	}
+	return size
+}
+
 // Get sends the request and returns the status and the beginning of the body. It does not follow a
 // redirect to another host but returns it as the response.
 func (h HTTP) Get(ctx context.Context) (status int, body string, err error) {
+	if size := h.size(); size > maxRequest {
+		return 0, "", fmt.Errorf("the path and the httpHeaders have %d bytes: shorten them to %d", size, maxRequest)
+	}
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, h.URL(), nil)
 	if err != nil {
 		return 0, "", err
