@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 	"github.com/wherry-project/wherry/internal/volumes"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -26,6 +27,7 @@ type filler struct {
 	volumes *podVolumes
 	configs configBuilder
 	tasks   *tasks
+	copying *keyed.Locks // by namespace
 }
 
 // mountFill is the copy for one mount.
@@ -53,11 +55,12 @@ func (f filler) fill(ctx context.Context, p *podRecord, spec *corev1.Container, 
 		p.cannot(c, "CreateContainerConfigError", err)
 		return
 	}
+	namespace := p.pod.Namespace
 	copyCtx, cancel := context.WithTimeout(ctx, fillTimeout)
 	c.cancelFill = cancel
 	f.tasks.background(ctx, func(context.Context) func() {
 		defer cancel()
-		copied, err := f.run(copyCtx, list)
+		copied, err := f.run(copyCtx, namespace, list)
 		return func() {
 			c.cancelFill = nil
 			c.filled = err == nil
@@ -72,8 +75,11 @@ func (f filler) fill(ctx context.Context, p *podRecord, spec *corev1.Container, 
 }
 
 // run makes the copies, and describes those that have added files.
-func (f filler) run(ctx context.Context, list []mountFill) (copied []string, _ error) {
+func (f filler) run(ctx context.Context, namespace string, list []mountFill) (copied []string, _ error) {
 	for _, m := range list {
+		if m.From != nil {
+			m.From = f.inTurn(ctx, namespace, m.From)
+		}
 		n, err := f.volumes.store.Fill(ctx, m.Fill)
 		if err != nil {
 			return copied, fmt.Errorf("copy %s of the image into volume %q: %w", m.mountPath, m.name, err)
@@ -83,6 +89,18 @@ func (f filler) run(ctx context.Context, list []mountFill) (copied []string, _ e
 		}
 	}
 	return copied, nil
+}
+
+// inTurn lets a namespace walk one image at a time, because a walk can hold more than 100 MB of names outside the pod's limits.
+func (f filler) inTurn(ctx context.Context, namespace string, walk volumes.Tree) volumes.Tree {
+	return func(visit func(name, file string) error) error {
+		unlock, err := f.copying.Lock(ctx, namespace)
+		if err != nil {
+			return fmt.Errorf("wait for the namespace's other copies: %w", err)
+		}
+		defer unlock()
+		return walk(visit)
+	}
 }
 
 // requests returns a copy for each mount of a listed volume. A directory comes before its subdirectories, since it

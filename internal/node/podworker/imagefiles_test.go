@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,7 +16,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
@@ -166,4 +169,27 @@ func TestVolumesThatAreNeverFilled(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestNamespaceWalksOneImageAtATime(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		f := filler{copying: &keyed.Locks{}}
+		slowWalk := func(func(name, file string) error) error {
+			time.Sleep(time.Minute)
+			return nil
+		}
+		began := time.Now()
+		var walks sync.WaitGroup
+		for _, namespace := range []string{"a", "a", "b"} {
+			walks.Go(func() {
+				if err := f.inTurn(t.Context(), namespace, slowWalk)(nil); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		walks.Wait()
+		if took := time.Since(began); took != 2*time.Minute {
+			t.Errorf("the walks took %v, want two minutes", took)
+		}
+	})
 }

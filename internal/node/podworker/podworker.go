@@ -18,6 +18,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
 	"github.com/wherry-project/wherry/internal/node/instances"
@@ -123,6 +124,8 @@ type Node struct {
 	Log     *slog.Logger
 
 	ranges ranges
+	// copying has the namespaces for which an image's files are being copied.
+	copying keyed.Locks
 
 	orphans orphanMounts
 }

@@ -182,7 +182,7 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		files:    w.files,
 		volumes:  w.volumes,
 		configs:  configs,
-		filler:   filler{images: n.Images, volumes: w.volumes, configs: configs, tasks: w.tasks},
+		filler:   filler{images: n.Images, volumes: w.volumes, configs: configs, tasks: w.tasks, copying: &n.copying},
 		hooks:    hooks,
 		instance: w.instance,
 		report:   w.reporter.report,
