@@ -81,7 +81,7 @@ func TestWaitForASlotIsNoTimeout(t *testing.T) {
 
 func TestLargeRequestIsNotSent(t *testing.T) {
 	long := strings.Repeat("x", maxRequest)
-	for _, h := range []HTTP{{Path: "/" + long}, {Header: http.Header{"Large": {long}}}} {
+	for _, h := range []HTTP{{Path: "/" + long}, {Header: http.Header{"Large": {long}}}, {Header: http.Header{"A": make([]string, 5000)}}} {
 		if _, _, err := h.Get(t.Context()); err == nil || !strings.Contains(err.Error(), "shorten them") {
 			t.Errorf("got %.100v, want an error about the size", err)
 		}

@@ -52,10 +52,11 @@ func (h HTTP) URL() string {
 
 // size returns the bytes of the request's parts that the pod's author chooses.
 func (h HTTP) size() int {
+	const perField = 32 // as in HPACK (RFC 7541, section 4.1)
 	size := len(h.Host) + len(h.Path)
 	for name, values := range h.Header {
 		for _, value := range values {
-			size += len(name) + len(value)
+			size += len(name) + len(value) + perField
 		}
 	}
 	return size
