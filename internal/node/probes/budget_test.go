@@ -87,3 +87,11 @@ func TestLargeRequestIsNotSent(t *testing.T) {
 		}
 	}
 }
+
+func TestLongRedirectIsNotFollowed(t *testing.T) {
+	first := httptest.NewRequest(http.MethodGet, "/", nil)
+	next := httptest.NewRequest(http.MethodGet, "/"+strings.Repeat("x", maxRequest), nil)
+	if err := sameHost(next, []*http.Request{first}); err == nil {
+		t.Error("the redirect is followed")
+	}
+}

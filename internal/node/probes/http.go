@@ -115,6 +115,9 @@ func sameHost(r *http.Request, via []*http.Request) error {
 	if r.URL.Hostname() != via[0].URL.Hostname() {
 		return http.ErrUseLastResponse
 	}
+	if len(r.URL.String()) > maxRequest {
+		return fmt.Errorf("the URL of a redirect has more than %d bytes", maxRequest)
+	}
 	if len(via) >= maxRedirects {
 		return errors.New("stopped after 10 redirects")
 	}
