@@ -17,7 +17,7 @@ import (
 // The limits of one measurement, since pods control the directories.
 const (
 	walkTimeout = 2 * time.Minute
-	maxDepth    = 2048    // each level holds a file descriptor
+	maxDepth    = 256     // each level holds a file descriptor and up to 36 KiB, and all pods may be measured at once
 	maxLinked   = 100_000 // files with several names beyond this number count once per name
 	// forgetAfter is how long a result is remembered.
 	forgetAfter = 10 * time.Minute

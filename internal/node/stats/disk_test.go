@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -105,6 +106,18 @@ func TestDeletedFilesThatAreInUse(t *testing.T) {
 	for disk, want := range map[string]int64{dir: 1, "/proc": 0} {
 		if got, err := m.Deleted(t.Context(), "/c", disk, false); err != nil || got.Bytes>>20 != want || got.Inodes != want {
 			t.Errorf("on the file system of %s: %+v, %v; want %d files of 1 MiB", disk, got, err, want)
+		}
+	}
+}
+
+func TestDeepTreeIsIncomplete(t *testing.T) {
+	for depth, want := range map[int]bool{256: false, 257: true} {
+		dir := t.TempDir()
+		if err := os.MkdirAll(dir+strings.Repeat("/d", depth), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := measureDisk(t.Context(), dir); err != nil || got.Incomplete != want {
+			t.Errorf("%d levels: got %+v, %v; want incomplete: %t", depth, got, err, want)
 		}
 	}
 }
