@@ -111,8 +111,6 @@ func TestTokensAreReplacedInTime(t *testing.T) {
 	}
 }
 
-// After a boot, pods wait for the pod network before they get a worker. They keep their previous
-// tokens.
 func TestTokensOfAPodAreLimited(t *testing.T) {
 	s := newTokens(func(context.Context, string, string, *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
 		return &authenticationv1.TokenRequest{Status: authenticationv1.TokenRequestStatus{Token: "token"}}, nil
@@ -134,6 +132,8 @@ func TestTokensOfAPodAreLimited(t *testing.T) {
 	expect("b", "another", true)
 }
 
+// After a boot, pods wait for the pod network before they get a worker. They keep their previous
+// tokens.
 func TestWaitingPodsKeepTheirTokens(t *testing.T) {
 	n := New(Config{}, Parts{Log: slog.New(slog.DiscardHandler)})
 	waits := tokenName{Pod: "waits"}

@@ -21,12 +21,12 @@ const (
 // backlog holds the events that a controller has yet to map to keys, by namespace. Mapping an event can take as long as decoding all
 // workloads of its namespace, so a single queue would let one tenant delay all others. The zero value is an empty backlog.
 type backlog struct {
-	order  []string // the namespaces that have events; "" stands for cluster-scoped objects
+	turns  []string // the namespaces that have events; "" stands for cluster-scoped objects
 	events map[string][]store.Event
 	bytes  int
 }
 
-func (b *backlog) empty() bool { return len(b.order) == 0 }
+func (b *backlog) empty() bool { return len(b.turns) == 0 }
 
 func (b *backlog) add(events []store.Event) {
 	if b.events == nil {
@@ -35,7 +35,7 @@ func (b *backlog) add(events []store.Event) {
 	for _, e := range events {
 		namespace := e.Key().Namespace
 		if len(b.events[namespace]) == 0 {
-			b.order = append(b.order, namespace)
+			b.turns = append(b.turns, namespace)
 		}
 		b.events[namespace] = append(b.events[namespace], e)
 		b.bytes += retainedBy(e)
@@ -72,9 +72,9 @@ func (b *backlog) catchUp(ctx context.Context, w *store.Watch) error {
 
 // round gives each namespace one turn, in which handle gets the namespace's oldest events in order, and at least one.
 func (b *backlog) round(handle func(store.Event)) {
-	order := b.order
-	b.order = nil
-	for _, namespace := range order {
+	turns := b.turns
+	b.turns = nil
+	for _, namespace := range turns {
 		rest := b.events[namespace]
 		began := time.Now()
 		for len(rest) > 0 {
@@ -91,6 +91,6 @@ func (b *backlog) round(handle func(store.Event)) {
 			continue
 		}
 		b.events[namespace] = rest
-		b.order = append(b.order, namespace)
+		b.turns = append(b.turns, namespace)
 	}
 }

@@ -24,7 +24,7 @@ type queue struct {
 	mu     sync.Mutex
 	spare  int               // how many more workers may be started
 	turns  []string          // the namespaces that have queued keys
-	order  map[string][]Key  // by namespace
+	keys   map[string][]Key  // by namespace
 	queued map[Key]time.Time // since when
 	busy   map[Key]bool
 	dirty  map[Key]bool // changed while busy
@@ -40,7 +40,7 @@ type queue struct {
 
 func newQueue(workers int, m queueMetrics) *queue {
 	return &queue{
-		spare: workers, metrics: m, order: map[string][]Key{}, queued: map[Key]time.Time{}, busy: map[Key]bool{}, dirty: map[Key]bool{},
+		spare: workers, metrics: m, keys: map[string][]Key{}, queued: map[Key]time.Time{}, busy: map[Key]bool{}, dirty: map[Key]bool{},
 		fails: map[Key]int{}, timers: map[Key]*time.Timer{}, due: map[Key]time.Time{},
 	}
 }
@@ -63,10 +63,10 @@ func (q *queue) addLocked(k Key) {
 		q.queued[k] = time.Now()
 		q.metrics.adds.Inc()
 		q.metrics.depth.Inc()
-		if len(q.order[k.Namespace]) == 0 {
+		if len(q.keys[k.Namespace]) == 0 {
 			q.turns = append(q.turns, k.Namespace)
 		}
-		q.order[k.Namespace] = append(q.order[k.Namespace], k)
+		q.keys[k.Namespace] = append(q.keys[k.Namespace], k)
 		if q.spare > 0 {
 			q.spare--
 			q.startWorker()
@@ -101,10 +101,10 @@ func (q *queue) nextLocked() Key {
 		q.turnBegan = now
 	}
 	namespace := q.turns[0]
-	keys := q.order[namespace]
-	q.order[namespace] = keys[1:]
+	keys := q.keys[namespace]
+	q.keys[namespace] = keys[1:]
 	if len(keys) == 1 {
-		delete(q.order, namespace)
+		delete(q.keys, namespace)
 		q.turns = q.turns[1:]
 		q.turnBegan = time.Time{}
 	}

@@ -47,7 +47,7 @@ func planData(ctx context.Context, p *planner) error {
 		if err := planStep(ctx, p, &step); err != nil {
 			return err
 		}
-		step.Copy.Stamp = ""
+		step.Copy.Stamp = "" // planUndelete has needed it, but the stored plan does not
 		if err := checkStep(ctx, p, step); err != nil {
 			return err
 		}

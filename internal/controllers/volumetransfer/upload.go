@@ -22,6 +22,9 @@ const (
 func (c *controller) awaitUpload(ctx context.Context, o observation) error {
 	v := o.volume
 	found, err := c.look(ctx, claims.Home(v), v.Name, uploadProbe)
+	if errors.Is(err, errWaiting) { // the node has not been asked
+		return err
+	}
 	noted := c.notes.get(v.Name, o.transfer.ID)
 	idle := err == nil && found != volumedata.Busy
 	if !idle {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
-	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -65,7 +64,7 @@ func (w *workload) needs() (needs placement.Needs, topologies [][]corev1.Topolog
 	// A webhook may add tolerations. Those of an older pod must not admit a node to newer pull secrets.
 	pods := w.pods()
 	creds := w.credentials()
-	isCurrent := func(pod *corev1.Pod) bool { return podstate.Active(pod) && creds.areKnownTo(pod) }
+	isCurrent := func(pod *corev1.Pod) bool { return pod.DeletionTimestamp == nil && creds.areKnownTo(pod) }
 	if i := slices.IndexFunc(pods, isCurrent); i >= 0 {
 		needs.Tolerations = slices.Concat(needs.Tolerations, pods[i].Spec.Tolerations)
 	}

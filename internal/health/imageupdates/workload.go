@@ -16,7 +16,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/autoupdate"
-	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
 	"github.com/wherry-project/wherry/internal/routing"
@@ -254,7 +253,7 @@ type credentials struct {
 func (c credentials) areKnownTo(pod *corev1.Pod) bool {
 	named := pod.Spec.ImagePullSecrets[:min(len(pod.Spec.ImagePullSecrets), maxPullSecrets)]
 	isNew := func(name corev1.LocalObjectReference) bool {
-		return podstate.Done(pod) || !slices.Contains(named, name)
+		return !slices.Contains(named, name)
 	}
 	return !slices.ContainsFunc(c.names, isNew)
 }

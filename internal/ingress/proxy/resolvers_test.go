@@ -59,7 +59,7 @@ func TestSilentNameServerFailsOnlyItsNamespace(t *testing.T) {
 		conn.Close()
 	}
 	var burst sync.WaitGroup
-	for range maxQuestions / 4 { // each asks for A and AAAA
+	for range maxQuestions / 4 { // few enough to fit even if the resolver merges none
 		burst.Go(func() { expect("tenant", resolved) })
 	}
 	burst.Wait()

@@ -39,6 +39,7 @@ func (s *Store) List(
 	var pods []*wherryv1.EndedPod
 	seen := map[string]bool{} // a pod may be deleted meanwhile
 	bytes := 0
+	more := false
 	for _, dir := range s.dirs(r.GetNamespaceUid(), "", undeleted) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -55,17 +56,17 @@ func (s *Store) List(
 		if len(pod.GetContainers()) == 0 {
 			continue
 		}
-		bytes += proto.Size(pod)
-		if bytes > maxListBytes {
-			break
-		}
 		pods = append(pods, pod)
+		bytes += proto.Size(pod)
+		slices.SortStableFunc(pods, endedpods.NewestFirst)
+		for len(pods) > endedpods.MaxPerNode || bytes > maxListBytes {
+			oldest := len(pods) - 1
+			bytes -= proto.Size(pods[oldest])
+			pods = pods[:oldest]
+			more = true
+		}
 	}
-	slices.SortStableFunc(pods, endedpods.NewestFirst)
-	return &internalv1.NodeListEndedPodsResponse{
-		Pods: pods[:min(len(pods), endedpods.MaxPerNode)],
-		More: len(pods) > endedpods.MaxPerNode || bytes > maxListBytes,
-	}, nil
+	return &internalv1.NodeListEndedPodsResponse{Pods: pods, More: more}, nil
 }
 
 // dirs returns undeleted and s.leaving, and then the store's directories of a namespace with the newest first. uid selects a
