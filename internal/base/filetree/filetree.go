@@ -64,7 +64,7 @@ func (r *removal) removeEntries(parent int, name string, depth int) (failed erro
 		r.top = fd
 	}
 	for {
-		names, err := dir.Readdirnames(1024)
+		names, err := dir.Readdirnames(64) // each level holds its names
 		if errors.Is(err, io.EOF) {
 			return failed
 		} else if err != nil {

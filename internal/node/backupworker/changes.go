@@ -54,7 +54,7 @@ func touchDirectory(parent int, name string, since int64, depth int) (changed bo
 	dir := os.NewFile(uintptr(fd), name)
 	defer dir.Close()
 	for {
-		names, err := dir.Readdirnames(256)
+		names, err := dir.Readdirnames(16) // each level holds its names
 		for _, child := range names {
 			childChanged := touchBelow(fd, child, since, depth-1)
 			changed = changed || childChanged
