@@ -27,6 +27,26 @@ func TestPullSecretsAreLimited(t *testing.T) {
 	}
 }
 
+func TestRepeatedPullSecretsTakeLittleMemory(t *testing.T) {
+	p := podOf(corev1.RestartPolicyAlways, con("a"))
+	p.Spec.ImagePullSecrets = slices.Repeat([]corev1.LocalObjectReference{{Name: "login"}}, 4000)
+	_, cl := lone(t, p)
+	for _, tt := range []struct{ registries, wantLogins int }{{1, maxPullSecretNames}, {maxLogins / 2, maxLogins}} {
+		var auths []string
+		for i := range tt.registries {
+			auths = append(auths, fmt.Sprintf(`"r%d.test":{"username":"u","password":"p"}`, i))
+		}
+		config := []byte(`{"auths":{` + strings.Join(auths, ",") + `}}`)
+		cl.secrets["demo/login"] = &corev1.Secret{Data: map[string][]byte{corev1.DockerConfigJsonKey: config}}
+		if got, problems := pullSecrets(cl, p); len(got) != tt.wantLogins || len(problems) != 1 {
+			t.Errorf("got %d logins and the problems %q, want %d logins and one problem", len(got), problems, tt.wantLogins)
+		}
+	}
+	if size := len(loginVersions(cl, p)); size > 64 {
+		t.Errorf("each container retains %d bytes", size)
+	}
+}
+
 func TestExpandedSubPathsAreLimited(t *testing.T) {
 	env := newEnvironment()
 	if err := env.set("A", strings.Repeat("x", 4096)); err != nil {

@@ -1,8 +1,8 @@
 package podworker
 
 import (
+	"crypto/sha256"
 	"fmt"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -11,32 +11,41 @@ import (
 )
 
 // loginVersions identifies the current contents of the pod's pull secrets, and of the cluster's settings
-// and logins.
+// and logins. The result is a digest, because each container retains it.
 func loginVersions(cluster Cluster, pod *corev1.Pod) string {
-	var b strings.Builder
+	sum := sha256.New()
 	secret := func(namespace, name string) {
 		if s, ok := cluster.Secret(namespace, name); ok {
-			fmt.Fprintf(&b, "%s %s %s,", name, s.UID, s.ResourceVersion)
+			fmt.Fprintf(sum, "%s %s %s,", name, s.UID, s.ResourceVersion)
 		}
 	}
-	for _, ref := range pod.Spec.ImagePullSecrets {
+	for _, ref := range usedPullSecrets(pod) {
 		secret(pod.Namespace, ref.Name)
 	}
 	secret(settings.LoginsKey.Namespace, settings.LoginsKey.Name)
 	if m, ok := cluster.ConfigMap(settings.Key.Namespace, settings.Key.Name); ok {
-		fmt.Fprintf(&b, "%s %s", m.UID, m.ResourceVersion)
+		fmt.Fprintf(sum, "%s %s", m.UID, m.ResourceVersion)
 	}
-	return b.String()
+	return string(sum.Sum(nil))
 }
 
-// maxPullSecrets limits the total bytes of a pod's pull secrets. A spec can name one Secret thousands of times.
-const maxPullSecrets = 256 << 10
+// The limits of a pod's pull secrets: their total bytes, their number, and their logins, of which each pull holds a copy. A spec can
+// name one Secret thousands of times.
+const (
+	maxPullSecrets     = 256 << 10
+	maxPullSecretNames = 100
+	maxLogins          = 500
+)
+
+func usedPullSecrets(pod *corev1.Pod) []corev1.LocalObjectReference {
+	return pod.Spec.ImagePullSecrets[:min(len(pod.Spec.ImagePullSecrets), maxPullSecretNames)]
+}
 
 // pullSecrets returns the logins in the pod's imagePullSecrets, and messages about the Secrets that cannot
 // be used.
 func pullSecrets(cluster Cluster, pod *corev1.Pod) (logins []images.Auth, problems []string) {
 	size := 0
-	for _, ref := range pod.Spec.ImagePullSecrets {
+	for _, ref := range usedPullSecrets(pod) {
 		if ref.Name == "" {
 			continue // the API server warned the author
 		}
@@ -55,7 +64,14 @@ func pullSecrets(cluster Cluster, pod *corev1.Pod) (logins []images.Auth, proble
 		if err != nil {
 			problems = append(problems, fmt.Sprintf("Image pull secret %s: %v", ref.Name, err))
 		}
+		if len(logins)+len(auths) > maxLogins {
+			return logins, append(problems,
+				fmt.Sprintf("The imagePullSecrets from %s on are ignored: together they may name %d registries", ref.Name, maxLogins))
+		}
 		logins = append(logins, auths...)
+	}
+	if len(pod.Spec.ImagePullSecrets) > maxPullSecretNames {
+		problems = append(problems, fmt.Sprintf("Only the first %d imagePullSecrets are used", maxPullSecretNames))
 	}
 	return logins, problems
 }
@@ -65,7 +81,7 @@ func pullSecrets(cluster Cluster, pod *corev1.Pod) (logins []images.Auth, proble
 // the names of another pod's Secrets.
 func template(cluster Cluster, pod *corev1.Pod, spec *corev1.Container) string {
 	parts := []string{pod.Namespace, spec.Name, spec.Image}
-	for _, ref := range pod.Spec.ImagePullSecrets {
+	for _, ref := range usedPullSecrets(pod) {
 		if s, ok := cluster.Secret(pod.Namespace, ref.Name); ok {
 			parts = append(parts, string(s.UID))
 		}
