@@ -61,7 +61,8 @@ func (w *workload) needs() (needs placement.Needs, topologies [][]corev1.Topolog
 		needs.Ties = append(needs.Ties, placement.RulesOf(&corev1.PodSpec{NodeSelector: class.Scheduling.NodeSelector}))
 		needs.Tolerations = slices.Concat(needs.Tolerations, class.Scheduling.Tolerations)
 	}
-	// A webhook may add tolerations. Those of an older pod must not admit a node to newer pull secrets.
+	// A webhook may add tolerations to a pod. Use only a pod that already has the current pull secrets, so that an older pod's
+	// tolerations do not reveal newer secrets to its node.
 	pods := w.pods()
 	creds := w.credentials()
 	isCurrent := func(pod *corev1.Pod) bool { return pod.DeletionTimestamp == nil && creds.areKnownTo(pod) }

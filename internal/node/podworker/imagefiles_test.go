@@ -171,9 +171,14 @@ func TestVolumesThatAreNeverFilled(t *testing.T) {
 	}
 }
 
+// walkingVolumes walks the image of each copy, and writes nothing.
+type walkingVolumes struct{ Volumes }
+
+func (walkingVolumes) Fill(_ context.Context, f volumes.Fill) (int, error) { return 0, f.From(nil) }
+
 func TestNamespaceWalksOneImageAtATime(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		f := filler{copying: &keyed.Locks{}}
+		f := filler{copying: &keyed.Locks{}, volumes: &podVolumes{store: walkingVolumes{}}}
 		slowWalk := func(func(name, file string) error) error {
 			time.Sleep(time.Minute)
 			return nil
@@ -182,7 +187,7 @@ func TestNamespaceWalksOneImageAtATime(t *testing.T) {
 		var walks sync.WaitGroup
 		for _, namespace := range []string{"a", "a", "b"} {
 			walks.Go(func() {
-				if err := f.inTurn(t.Context(), namespace, slowWalk)(nil); err != nil {
+				if _, err := f.run(t.Context(), namespace, []mountFill{{Fill: volumes.Fill{From: slowWalk}}}); err != nil {
 					t.Error(err)
 				}
 			})
