@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"iter"
 	"net/netip"
 	"slices"
 	"time"
@@ -170,9 +171,9 @@ func (s *Syncer) ServiceReady(namespace, name string) bool {
 }
 
 // ServiceEnv returns the environment variables for the Services that are visible to a pod.
-func (s *Syncer) ServiceEnv(pod *corev1.Pod) []corev1.EnvVar {
+func (s *Syncer) ServiceEnv(pod *corev1.Pod) iter.Seq[corev1.EnvVar] {
 	if projects.IsContainer(pod) { // programs such as Tailscale take KUBERNETES_SERVICE_HOST to mean that they can use the API
-		return nil
+		return slices.Values([]corev1.EnvVar(nil))
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

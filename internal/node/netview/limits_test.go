@@ -3,6 +3,7 @@ package netview
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -52,5 +53,23 @@ func TestNodesWithTheSameRange(t *testing.T) {
 	}
 	if cfg.Validate() != nil || fmt.Sprint(got) != "[n0[] n2[10.244.2.0/24] n3[]]" {
 		t.Errorf("peers %s: %v", got, cfg.Validate())
+	}
+}
+
+// TestServiceEnvIsGeneratedLater checks that the call, for which netsync holds its lock, builds no variables, and that the result does
+// not change with the view.
+func TestServiceEnvIsGeneratedLater(t *testing.T) {
+	const ports = 1000
+	v := New("n1")
+	large := service("large", "10.96.0.2")
+	large.Spec.Ports = make([]corev1.ServicePort, ports)
+	v.Put(large)
+	if allocations := testing.AllocsPerRun(10, func() { v.ServiceEnv("demo", true) }); allocations >= ports {
+		t.Errorf("%v allocations for %d ports", allocations, ports)
+	}
+	variables := v.ServiceEnv("demo", true)
+	v.Put(service("large", "10.96.0.2"))
+	if got, want := len(slices.Collect(variables)), 3+4*ports; got != want {
+		t.Errorf("%d variables, want %d", got, want)
 	}
 }

@@ -95,7 +95,7 @@ func TestGolden(t *testing.T) {
 	for _, p := range net.Peers {
 		got += fmt.Sprintf("  peer %s %v %v\n", p.Name, p.Addresses[0], p.PodCIDRs)
 	}
-	for _, e := range v.ServiceEnv("demo", true) {
+	for e := range v.ServiceEnv("demo", true) {
 		got += "env " + e.Name + "=" + e.Value + "\n"
 	}
 	const golden = "testdata/cluster.golden"
@@ -111,7 +111,7 @@ func TestGolden(t *testing.T) {
 	if got != string(want) {
 		t.Errorf("became (see -update):\n%s", got)
 	}
-	only := v.ServiceEnv("demo", false)
+	only := slices.Collect(v.ServiceEnv("demo", false))
 	if len(only) == 0 || !strings.HasPrefix(only[0].Name, "KUBERNETES_") || !strings.HasPrefix(only[len(only)-1].Name, "KUBERNETES_") {
 		t.Errorf("without links: %v", only)
 	}

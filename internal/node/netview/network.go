@@ -1,6 +1,7 @@
 package netview
 
 import (
+	"iter"
 	"maps"
 	"net"
 	"net/netip"
@@ -107,27 +108,28 @@ func parsePrefixes(list []string) []netip.Prefix {
 	return out
 }
 
-// ServiceEnv returns the environment variables for the API server and, if links is set, for the
-// services in the pod's namespace.
-func (v *View) ServiceEnv(namespace string, links bool) []corev1.EnvVar {
-	var names []Name
-	for n := range v.services.byName {
+// ServiceEnv returns the environment variables for the API server and, if links is set, for the services in the pod's namespace.
+// The sequence does not read the view, and generates the variables only as they are needed: a namespace can have millions.
+func (v *View) ServiceEnv(namespace string, links bool) iter.Seq[corev1.EnvVar] {
+	var services []*corev1.Service
+	for n, s := range v.services.byName {
 		linked := links && n.Namespace == namespace
 		isAPI := n == Name{"default", "kubernetes"}
-		if linked || isAPI {
-			names = append(names, n)
+		hasAddress := s.Spec.ClusterIP != "" && s.Spec.ClusterIP != corev1.ClusterIPNone && len(s.Spec.Ports) > 0
+		if (linked || isAPI) && hasAddress {
+			services = append(services, s)
 		}
 	}
-	slices.SortFunc(names, compare)
-	var out []corev1.EnvVar
-	for _, n := range names {
-		s := v.services.byName[n]
-		if s.Spec.ClusterIP == "" || s.Spec.ClusterIP == corev1.ClusterIPNone || len(s.Spec.Ports) == 0 {
-			continue
+	slices.SortFunc(services, func(a, b *corev1.Service) int { return compare(Name{a.Namespace, a.Name}, Name{b.Namespace, b.Name}) })
+	return func(yield func(corev1.EnvVar) bool) {
+		for _, s := range services {
+			for _, variable := range serviceVars(s) {
+				if !yield(variable) {
+					return
+				}
+			}
 		}
-		out = append(out, serviceVars(s)...)
 	}
-	return out
 }
 
 func serviceVars(s *corev1.Service) []corev1.EnvVar {

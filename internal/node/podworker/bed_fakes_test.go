@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -251,8 +252,8 @@ func (f *fakeCluster) bar(why error) {
 	f.barred = why
 }
 
-func (f *fakeCluster) Domain() string                         { return "cluster.local" }
-func (f *fakeCluster) ServiceEnv(*corev1.Pod) []corev1.EnvVar { return f.env }
+func (f *fakeCluster) Domain() string                                 { return "cluster.local" }
+func (f *fakeCluster) ServiceEnv(*corev1.Pod) iter.Seq[corev1.EnvVar] { return slices.Values(f.env) }
 
 func (f *fakeCluster) RuntimeHandler(class string) (string, bool) {
 	f.mu.Lock()

@@ -146,7 +146,7 @@ func (s envSources) environment(spec *corev1.Container, image []string) (*enviro
 			}
 		}
 	}
-	for _, v := range s.cluster.ServiceEnv(s.pod) {
+	for v := range s.cluster.ServiceEnv(s.pod) {
 		if err := e.set(v.Name, v.Value); err != nil {
 			return nil, err
 		}

@@ -12,6 +12,7 @@ package podworker
 
 import (
 	"context"
+	"iter"
 	"log/slog"
 	"net/netip"
 	"time"
@@ -139,7 +140,7 @@ type Cluster interface {
 	// Domain returns the cluster domain.
 	Domain() string
 	// ServiceEnv returns the variables of the services that are visible to the pod.
-	ServiceEnv(pod *corev1.Pod) []corev1.EnvVar
+	ServiceEnv(pod *corev1.Pod) iter.Seq[corev1.EnvVar]
 	// ConfigMap and Secret return an object that the pod refers to; false if it is missing.
 	ConfigMap(namespace, name string) (*corev1.ConfigMap, bool)
 	Secret(namespace, name string) (*corev1.Secret, bool)
