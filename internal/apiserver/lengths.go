@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"maps"
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
@@ -26,7 +26,14 @@ import (
 const (
 	maxEntries       = 5000 // more than the ports of a Compose project
 	maxCostlyEntries = 500
+	maxFactorEntries = 100 // of lists for each of whose entries a daemon goes through the whole object, or through all pods
 )
+
+// maxResourceNames limits the different resources of a pod. The sum of its requests takes time for each name and each init container.
+const maxResourceNames = 32
+
+// maxTextBytes limits the names and paths in a spec, which daemons parse, and repeat in the status of each container. It is PATH_MAX.
+const maxTextBytes = 4096
 
 // controllerEntries is the room in an object's metadata that only controllers may use, for finalizers and the like. They need a limit
 // too, because a ReplicaSet collects all annotations that its Deployment has ever had.
@@ -39,30 +46,40 @@ const maxSelectorEntries = 1000
 // each node and each group of pods.
 const maxPlacementEntries = 1000
 
-const serviceLabels = "metadata.labels"
+// ownLabels is the path of the object's labels. Those of a template have the same suffix.
+const ownLabels = "metadata.labels"
 
-func entryLimit(path string) int {
+func entryLimit(path string, user api.User) int {
 	switch path[strings.LastIndex(path, ".")+1:] {
-	case "containers", "initContainers", "ephemeralContainers", "volumes", "volumeMounts", "volumeClaimTemplates", "tolerations", "metrics",
-		"sources":
+	case "containers", "initContainers", "ephemeralContainers", "metrics", "selector":
+		return maxFactorEntries
+	case "volumes", "volumeMounts", "volumeClaimTemplates", "tolerations", "sources":
 		return maxCostlyEntries
-	}
-	if path == serviceLabels {
+	case "labels":
+		if user.InProcess {
+			return maxCostlyEntries + controllerEntries
+		}
 		return maxCostlyEntries
 	}
 	return maxEntries
 }
 
-// checkLengths limits the metadata of all kinds, the lists and maps of pods, workloads, Services and autoscalers, and the selectors of
-// the other namespaced kinds. A stored field that is too long may stay, but not grow.
+// isFreeText reports whether a string may hold a script or a document: a command, an argument, or a value, such as that of a variable.
+func isFreeText(path []byte) bool {
+	name := string(path[bytes.LastIndexByte(path, '.')+1:])
+	return name == "command[*]" || name == "args[*]" || name == "value"
+}
+
+// checkLengths limits the metadata of all kinds, the lists, maps and names of pods, workloads, Services, claims and autoscalers,
+// and the selectors of the other namespaced kinds. A stored field that is too long may stay, but not grow.
 func checkLengths(r *admission.Request) error {
-	if err := checkMetadataLengths(r); err != nil {
+	if err := cmp.Or(checkMetadataLengths(r), checkOwnerLengths(r)); err != nil {
 		return err
 	}
 	switch r.Object.(type) {
-	case *networkingv1.NetworkPolicy, *policyv1.PodDisruptionBudget, *corev1.PersistentVolumeClaim, *storagev1.CSIStorageCapacity:
+	case *networkingv1.NetworkPolicy, *policyv1.PodDisruptionBudget, *storagev1.CSIStorageCapacity:
 		return checkSelectorLengths(r)
-	case *autoscalingv2.HorizontalPodAutoscaler:
+	case *autoscalingv2.HorizontalPodAutoscaler, *corev1.PersistentVolumeClaim:
 		return cmp.Or(checkSelectorLengths(r), checkListLengths(r))
 	}
 	_, isPod := r.Object.(*corev1.Pod)
@@ -92,6 +109,27 @@ func checkMetadataLengths(r *admission.Request) error {
 	return invalid(r, field.ErrorList{field.Forbidden(field.NewPath("metadata"), fmt.Sprintf(format, n, limit))})
 }
 
+// checkOwnerLengths limits the references to owners, which become keys in the controllers' queues.
+func checkOwnerLengths(r *admission.Request) error {
+	n := longestOwner(r.Object)
+	if n <= maxTextBytes || n <= longestOwner(r.Old) {
+		return nil
+	}
+	const format = "a reference has %d bytes, and the limit is %d; name an object that exists"
+	return invalid(r, field.ErrorList{field.Forbidden(field.NewPath("metadata", "ownerReferences"), fmt.Sprintf(format, n, maxTextBytes))})
+}
+
+// longestOwner returns the bytes of the longest owner reference of obj, which may be nil.
+func longestOwner(obj api.Object) (longest int) {
+	if obj == nil {
+		return 0
+	}
+	for _, owner := range obj.GetOwnerReferences() {
+		longest = max(longest, owner.Size())
+	}
+	return longest
+}
+
 // metadataEntries counts the field managers apart from the other entries. obj may be nil.
 func metadataEntries(obj api.Object) (entries, managers int) {
 	if obj == nil {
@@ -102,29 +140,35 @@ func metadataEntries(obj api.Object) (entries, managers int) {
 }
 
 func checkListLengths(r *admission.Request) error {
-	total := len(r.Object.GetLabels())
-	visitLengths(reflect.ValueOf(r.Object), make([]byte, 0, 256), func(_ []byte, n int) { total += n })
-	if total <= maxCostlyEntries { // spares ordinary writes the maps
-		return nil
-	}
-	lengths := lengthsByPath(r.Object)
-	before := lengthsByPath(r.Old)
+	now := measure(r.Object)
+	before := sync.OnceValue(func() lengths { return measure(r.Old) }) // ordinary writes never need it
 	var errs field.ErrorList
-	for _, path := range slices.Sorted(maps.Keys(lengths)) {
-		if lengths[path] > max(entryLimit(path), before[path]) {
-			const format = "has %d entries in all, and the limit is %d; remove some, or divide them among several objects"
-			errs = append(errs, field.Forbidden(field.NewPath(path), fmt.Sprintf(format, lengths[path], entryLimit(path))))
+	forbid := func(path, format string, n, limit int) {
+		errs = append(errs, field.Forbidden(field.NewPath(path), fmt.Sprintf(format, n, limit)))
+	}
+	for path, n := range now.entries {
+		if limit := entryLimit(path, r.User); n > limit && n > before().entries[path] {
+			forbid(path, "has %d entries in all, and the limit is %d; remove some, or divide them among several objects", n, limit)
 		}
 	}
-	if n := placementEntries(lengths); n > max(maxPlacementEntries, placementEntries(before)) {
-		const format = "affinity and topologySpreadConstraints have %d entries in all, and the limit is %d; select by a common label"
-		errs = append(errs, field.Forbidden(field.NewPath("spec"), fmt.Sprintf(format, n, maxPlacementEntries)))
+	for path, n := range now.longTexts {
+		if n > before().longTexts[path] {
+			forbid(path, "has %d bytes, and the limit is %d; shorten it", n, maxTextBytes)
+		}
 	}
+	if n := len(now.resourceNames); n > maxResourceNames && n > len(before().resourceNames) {
+		forbid("spec", "requests and limits name %d different resources, and the limit is %d; remove some", n, maxResourceNames)
+	}
+	if n := placementEntries(now.entries); n > maxPlacementEntries && n > placementEntries(before().entries) {
+		const format = "affinity and topologySpreadConstraints have %d entries in all, and the limit is %d; select by a common label"
+		forbid("spec", format, n, maxPlacementEntries)
+	}
+	slices.SortStableFunc(errs, func(a, b *field.Error) int { return cmp.Compare(a.Field, b.Field) })
 	return invalid(r, errs)
 }
 
-func placementEntries(lengths map[string]int) (total int) {
-	for path, n := range lengths {
+func placementEntries(entries map[string]int) (total int) {
+	for path, n := range entries {
 		if strings.Contains(path, "spec.affinity.") || strings.Contains(path, "spec.topologySpreadConstraints") {
 			total += n
 		}
@@ -143,39 +187,55 @@ func checkSelectorLengths(r *admission.Request) error {
 
 // selectorEntries counts the labels, expressions and values in the label selectors of obj, which may be nil.
 func selectorEntries(obj api.Object) (total int) {
-	visitLengths(reflect.ValueOf(obj), make([]byte, 0, 256), func(path []byte, n int) {
-		if bytes.Contains(path, []byte(".matchLabels")) || bytes.Contains(path, []byte(".matchExpressions")) {
+	for path, n := range measure(obj).entries {
+		if strings.Contains(path, ".matchLabels") || strings.Contains(path, ".matchExpressions") {
 			total += n
 		}
-	})
+	}
 	return total
 }
 
-// lengthsByPath has keys such as spec.containers[*].ports. obj may be nil.
-func lengthsByPath(obj api.Object) map[string]int {
-	lengths := map[string]int{}
-	if svc, ok := obj.(*corev1.Service); ok { // every node gets the labels with each of the Service's EndpointSlices
-		lengths[serviceLabels] = len(svc.Labels)
-	}
-	visitLengths(reflect.ValueOf(obj), nil, func(path []byte, n int) { lengths[string(path[1:])] += n })
-	return lengths
+// lengths describes an object. Its paths have the form spec.containers[*].ports.
+type lengths struct {
+	entries       map[string]int // the sum of the lists or maps at a path
+	longTexts     map[string]int // the bytes of the longest string at a path, if it exceeds maxTextBytes
+	resourceNames map[corev1.ResourceName]bool
 }
 
-// visitLengths visits the lists and maps in v. It skips the object's own metadata, and the status, to which controllers must always
-// be able to add.
-func visitLengths(v reflect.Value, path []byte, visit func(path []byte, n int)) {
+// measure skips the status, to which controllers must always be able to add, and the object's own metadata except its labels. obj may
+// be nil.
+func measure(obj api.Object) lengths {
+	l := lengths{entries: map[string]int{}, longTexts: map[string]int{}, resourceNames: map[corev1.ResourceName]bool{}}
+	if obj != nil {
+		l.entries[ownLabels] = len(obj.GetLabels())
+		l.add(reflect.ValueOf(obj), make([]byte, 0, 256))
+	}
+	return l
+}
+
+// add measures the value at a path, which is empty or begins with a dot.
+func (l lengths) add(v reflect.Value, path []byte) {
 	switch v.Kind() {
 	case reflect.Pointer:
-		visitLengths(v.Elem(), path, visit)
+		l.add(v.Elem(), path)
+	case reflect.String:
+		if v.Len() > maxTextBytes && !isFreeText(path) {
+			l.longTexts[string(path[1:])] = max(v.Len(), l.longTexts[string(path[1:])])
+		}
 	case reflect.Map:
-		visit(path, v.Len())
+		l.entries[string(path[1:])] += v.Len()
+		if list, ok := reflect.TypeAssert[corev1.ResourceList](v); ok {
+			for name := range list {
+				l.resourceNames[name] = true
+			}
+		}
 	case reflect.Slice:
 		if v.Type().Elem().Kind() == reflect.Uint8 { // such as the managed fields of a template
 			return
 		}
-		visit(path, v.Len())
+		l.entries[string(path[1:])] += v.Len()
 		for i := range v.Len() {
-			visitLengths(v.Index(i), append(path, "[*]"...), visit)
+			l.add(v.Index(i), append(path, "[*]"...))
 		}
 	case reflect.Struct:
 		for i := range v.NumField() {
@@ -185,9 +245,9 @@ func visitLengths(v reflect.Value, path []byte, visit func(path []byte, n int)) 
 			switch name, _, _ := strings.Cut(v.Type().Field(i).Tag.Get("json"), ","); {
 			case name == "status", name == "metadata" && len(path) == 0:
 			case name == "": // embedded
-				visitLengths(v.Field(i), path, visit)
+				l.add(v.Field(i), path)
 			default:
-				visitLengths(v.Field(i), append(append(path, '.'), name...), visit)
+				l.add(v.Field(i), append(append(path, '.'), name...))
 			}
 		}
 	}

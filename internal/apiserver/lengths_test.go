@@ -31,6 +31,10 @@ func TestLongListsAreRefused(t *testing.T) {
 	if !strings.Contains(fmt.Sprint(err), "metadata.labels: Forbidden") {
 		t.Errorf("a Service with 501 labels gives %v, want a refusal", err)
 	}
+	_, err = c.create("pods", "demo", "{metadata: {name: p, labels: {"+labels+"}}, spec: {containers: [{name: a, image: a}]}}")
+	if !strings.Contains(fmt.Sprint(err), "metadata.labels: Forbidden") {
+		t.Errorf("a pod with 501 labels gives %v, want a refusal", err)
+	}
 	labels = strings.Trim(list(5001, "l%d: a"), "[]")
 	_, err = c.create("configmaps", "demo", "{metadata: {name: s, labels: {"+labels+"}}}")
 	if !strings.Contains(fmt.Sprint(err), "metadata: Forbidden: has 5001 labels") {
@@ -41,14 +45,32 @@ func TestLongListsAreRefused(t *testing.T) {
 	}
 	const policies = "networkpolicies.networking.k8s.io"
 	const container = "{name: c%d, image: a}"
+	long := strings.Repeat("a", 4097)
+	_, err = c.create("configmaps", "demo", "{metadata: {name: s, ownerReferences: [{apiVersion: v1, kind: A, uid: u, name: "+long+"}]}}")
+	if !strings.Contains(fmt.Sprint(err), "metadata.ownerReferences: Forbidden") {
+		t.Errorf("an owner with a long name gives %.200v, want a refusal", err)
+	}
+	requesting := func(names int) string {
+		return "containers: " + list(names, "{name: c%[1]d, image: a, resources: {limits: {example.com/r%[1]d: 1}}}")
+	}
 	placed := func(constraints int) string {
 		return "containers: " + list(1, container) +
 			", affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [" + selector(499) + "]}}}" +
 			", topologySpreadConstraints: " + list(constraints, "{topologyKey: k%d, maxSkew: 1, whenUnsatisfiable: DoNotSchedule}")
 	}
 	for i, tt := range []struct{ name, resource, spec, want string }{
-		{"at the limit", "pods", "containers: " + list(500, container), ""},
-		{"containers", "pods", "containers: " + list(501, container), "spec.containers: Forbidden: has 501 entries"},
+		{"at the limit", "pods", "containers: " + list(100, container), ""},
+		{"containers", "pods", "containers: " + list(101, container), "spec.containers: Forbidden: has 101 entries"},
+		{"resource names at the limit", "pods", requesting(32), ""},
+		{"resource names", "pods", requesting(33), "name 33 different resources"},
+		{"an image", "pods", "containers: [{name: a, image: " + long + "}]", "spec.containers[*].image: Forbidden: has 4097 bytes"},
+		{"a path at the limit", "pods", "containers: [{name: a, image: a, workingDir: " + long[1:] + "}]", ""},
+		{"a name in a template", "jobs.batch", "template: {spec: {volumes: [{name: v, image: {reference: " + long + "}}]}}",
+			"spec.template.spec.volumes[*].image.reference: Forbidden"},
+		{"scripts and variables", "pods",
+			fmt.Sprintf("containers: [{name: a, image: a, command: [%[1]s], args: [%[1]s], env: [{name: a, value: %[1]s}]}]", long), ""},
+		{"a Service's selector", "services", "ports: [{port: 80}], selector: {" + strings.Trim(list(101, "l%d: a"), "[]") + "}",
+			"spec.selector: Forbidden: has 101 entries"},
 		{"all ports of a Compose project", "pods",
 			"containers: [{name: a, image: a, ports: " + list(4096, "{containerPort: %d}") + "}]", ""},
 		{"the sum of several lists", "pods", "containers: " + list(2, "{name: c%d, image: a, env: "+list(2501, "{name: e%d}")+"}"),
@@ -77,8 +99,9 @@ func TestLongListsAreRefused(t *testing.T) {
 		{"a budget", "poddisruptionbudgets.policy", "selector: " + selector(1001), "the selectors have 1001 entries"},
 		{"an autoscaler", "horizontalpodautoscalers.autoscaling",
 			"maxReplicas: 1, scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: a}, metrics: " +
-				list(501, "{type: Resource, resource: {name: cpu, target: {type: Utilization, averageUtilization: %d}}}"),
-			"spec.metrics: Forbidden: has 501 entries"},
+				list(101, "{type: Resource, resource: {name: cpu, target: {type: Utilization, averageUtilization: %d}}}"),
+			"spec.metrics: Forbidden: has 101 entries"},
+		{"a claim's volume", "persistentvolumeclaims", "volumeName: " + long, "spec.volumeName: Forbidden"},
 		{"a claim", "persistentvolumeclaims", "selector: " + selector(1001), "the selectors have 1001 entries"},
 	} {
 		_, err := c.create(tt.resource, "demo", fmt.Sprintf("{metadata: {name: o%d}, spec: {%s}}", i, tt.spec))

@@ -324,7 +324,7 @@ func TestMetricsHaveNoAPIService(t *testing.T) {
 func TestStatusMayRepeatAnyResourcesOfTheSpec(t *testing.T) {
 	c := local(t)
 	limits := "cpu: '1e30', memory: '1e99'"
-	for i := range 300 {
+	for i := range 30 { // a pod may name 32
 		limits += fmt.Sprintf(", a.io/r%d: 1", i)
 	}
 	pod := c.boundPod(`{metadata: {name: p}, spec: {containers: [{name: a, image: a, resources: {limits: {`+limits+`}}}]}}`, "n1")

@@ -24,6 +24,9 @@ const (
 // ParseReference completes the name s as Docker does. Its error wraps ErrInvalidName and describes
 // the problem.
 func ParseReference(s string) (Reference, error) {
+	if len(s) > maxNameLength { // the regular expressions take a second for a megabyte
+		return Reference{}, nameTooLong(s)
+	}
 	named, err := reference.ParseNormalizedNamed(s)
 	if err != nil {
 		return Reference{}, fmt.Errorf("%w %q: %w", ErrInvalidName, s, err)
@@ -42,10 +45,13 @@ func ParseReference(s string) (Reference, error) {
 		r.Tag = "latest"
 	}
 	if max(len(r.String()), len(r.Name())+digestLength) > maxNameLength { // a pull also records the name with its digest
-		return Reference{}, fmt.Errorf("%w %.*q: with its tag or digest it has more than %d bytes",
-			ErrInvalidName, maxNameLength, s, maxNameLength)
+		return Reference{}, nameTooLong(s)
 	}
 	return r, nil
+}
+
+func nameTooLong(s string) error {
+	return fmt.Errorf("%w %.*q: with its tag or digest it has more than %d bytes", ErrInvalidName, maxNameLength, s, maxNameLength)
 }
 
 // Name returns registry and repository.
