@@ -270,9 +270,16 @@ func concernsPolicy(s *store.Snapshot, p *networkingv1.NetworkPolicy, e store.Ev
 	if e.Old != nil && e.New != nil && samePeer(e.Old, e.New) {
 		return false
 	}
+	home, homeExists := s.Get(api.Key{Resource: "namespaces", Name: e.Key().Namespace})
+	selectsHome := func(peer networkingv1.NetworkPolicyPeer) bool {
+		if peer.NamespaceSelector == nil {
+			return p.Namespace == e.Key().Namespace
+		}
+		return homeExists && matcher(peer.NamespaceSelector)(home)
+	}
 	selected := func(peers []networkingv1.NetworkPolicyPeer) bool {
 		return slices.ContainsFunc(peers, func(peer networkingv1.NetworkPolicyPeer) bool {
-			if peer.IPBlock != nil || !slices.Contains(peerNamespaces(s, p.Namespace, peer), e.Key().Namespace) {
+			if peer.IPBlock != nil || !selectsHome(peer) {
 				return false
 			}
 			matches := func(pod *api.Record) bool { return pod != nil && matcher(peer.PodSelector)(pod) }

@@ -15,8 +15,11 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// maxBatches bounds the batches that wait for one session. A session that is further behind starts over.
-const maxBatches = 4096
+// The limits of the batches that wait for one session, and of their memory. A session that is further behind starts over.
+const (
+	maxBatches    = 4096
+	maxInboxBytes = 32 << 20
+)
 
 // router watches the store for all sessions, and wakes only the sessions that an event may concern. With
 // a watch for each session, the cost of every write would grow with the number of nodes.
@@ -36,6 +39,7 @@ type batch struct {
 	upTo   uint64
 	all    []store.Event
 	byNode map[string][]store.Event
+	bytes  int // the memory of the events
 }
 
 // inbox holds the batches that one session has not read yet.
@@ -45,6 +49,7 @@ type inbox struct {
 
 	mu      sync.Mutex
 	batches []*batch
+	bytes   int // of the batches
 	err     error
 }
 
@@ -144,6 +149,7 @@ func (r *router) route(snap *store.Snapshot, events []store.Event, upTo uint64) 
 		isUpdate := e.Old != nil && e.New != nil
 		switch k := assignment.KindOf(e.Key().Resource); {
 		case k == nil:
+			continue
 		case k.To == assignment.Host && !policies:
 			was := hostOf(e.Old)
 			is := hostOf(e.New)
@@ -158,6 +164,7 @@ func (r *router) route(snap *store.Snapshot, events []store.Event, upTo uint64) 
 		default:
 			b.all = append(b.all, e)
 		}
+		b.bytes += e.Memory()
 	}
 	return b
 }
@@ -179,11 +186,12 @@ func deliver(list []*inbox, b *batch, err error) {
 		case err != nil:
 			in.batches = nil
 			in.err = err
-		case len(in.batches) == maxBatches:
+		case len(in.batches) == maxBatches || in.bytes > maxInboxBytes:
 			in.batches = nil
 			in.err = apierr.Expired("the session of node %q is too far behind", in.node)
 		default:
 			in.batches = append(in.batches, b)
+			in.bytes += b.bytes
 		}
 		in.mu.Unlock()
 		in.wake.Send()
@@ -201,6 +209,7 @@ func (in *inbox) next(ctx context.Context, after uint64) (events []store.Event, 
 		batches := in.batches
 		err := in.err
 		in.batches = nil
+		in.bytes = 0
 		in.mu.Unlock()
 		if err != nil {
 			return nil, 0, err

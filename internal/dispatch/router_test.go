@@ -14,7 +14,9 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
+	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
@@ -102,4 +104,22 @@ func TestRouterExpires(t *testing.T) {
 			t.Errorf("too far behind: %q", got)
 		}
 	})
+}
+
+func TestMemoryOfAnInboxIsLimited(t *testing.T) {
+	r := &router{encoder: &assignment.Encoder{}}
+	large := &api.Record{Key: api.Key{Resource: "configmaps", Namespace: "demo", Name: "large"}, Bytes: make([]byte, maxInboxBytes/2)}
+	b := r.route(newTracked(t).snapshot(), []store.Event{{Revision: 1, New: large}}, 1)
+	in := &inbox{wake: wake.New()}
+	for _, tt := range []struct {
+		batches int
+		want    error
+	}{{2, nil}, {2, nil}, {3, apierr.ErrExpired}} {
+		for range tt.batches {
+			deliver([]*inbox{in}, b, nil)
+		}
+		if _, _, err := in.next(t.Context(), 0); !errors.Is(err, tt.want) {
+			t.Errorf("%d batches: got %v, want %v", tt.batches, err, tt.want)
+		}
+	}
 }

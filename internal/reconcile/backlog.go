@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -38,19 +37,8 @@ func (b *backlog) add(events []store.Event) {
 			b.turns = append(b.turns, namespace)
 		}
 		b.events[namespace] = append(b.events[namespace], e)
-		b.bytes += retainedBy(e)
+		b.bytes += e.Memory()
 	}
-}
-
-// retainedBy estimates the memory in bytes that an event retains. A new record counts too, because a decrypted record is a copy.
-func retainedBy(e store.Event) (bytes int) {
-	const recordBytes, labelBytes = 256, 64
-	for _, r := range []*api.Record{e.Old, e.New} {
-		if r != nil {
-			bytes += recordBytes + len(r.Bytes) + labelBytes*len(r.Index.Labels)
-		}
-	}
-	return bytes
 }
 
 // catchUp adds the events that have happened, without waiting for more. If they do not fit, it fails like a watch that is too slow.
@@ -79,7 +67,7 @@ func (b *backlog) round(handle func(store.Event)) {
 		began := time.Now()
 		for len(rest) > 0 {
 			handle(rest[0])
-			b.bytes -= retainedBy(rest[0])
+			b.bytes -= rest[0].Memory()
 			rest[0] = store.Event{}
 			rest = rest[1:]
 			if time.Since(began) >= turnLength {

@@ -2,6 +2,8 @@ package store
 
 import (
 	"sort"
+
+	"github.com/wherry-project/wherry/internal/api"
 )
 
 // ring holds the recent events, numbered consecutively. Limits apply to the number of events and to
@@ -26,12 +28,20 @@ type ring struct {
 // eventBytes is the estimated memory of an event without its old record.
 const eventBytes = 64
 
-func costOf(e Event) int {
-	if e.Old == nil {
-		return eventBytes
+// costOf leaves out the new record, which belongs to the state or is the old record of a later event.
+func costOf(e Event) int { return eventBytes + memoryOf(e.Old) }
+
+// Memory estimates the bytes that an event retains while it waits in a queue. The new record counts too, because a decrypted record
+// is a copy.
+func (e Event) Memory() int { return eventBytes + memoryOf(e.Old) + memoryOf(e.New) }
+
+// memoryOf estimates the bytes of a record, which may be nil.
+func memoryOf(r *api.Record) int {
+	if r == nil {
+		return 0
 	}
 	const labelBytes = 64 // a label's entry in the index, apart from its text
-	return eventBytes + 256 + e.Old.Len() + labelBytes*len(e.Old.Index.Labels)
+	return 256 + r.Len() + labelBytes*len(r.Index.Labels)
 }
 
 func (r *ring) at(number uint64) *Event {
