@@ -111,9 +111,12 @@ func (s *service) mentionedHosts() map[string]bool {
 }
 
 func (s *service) dependsOn(other *service) bool {
-	offered := projects.ServicesOf(other.GetAnnotations())
+	offered := map[string]bool{}
+	for _, o := range projects.ServicesOf(other.GetAnnotations()) {
+		offered[o.Name] = true
+	}
 	for _, d := range s.description().DependsOn {
-		if slices.ContainsFunc(offered, func(o projects.Described) bool { return o.Name == d.Service }) {
+		if offered[d.Service] {
 			return true
 		}
 	}

@@ -47,6 +47,7 @@ type policyCheck struct {
 	search    *search
 	policies  answers[string, []*networkingv1.NetworkPolicy]
 	pods      answers[string, []*corev1.Pod]
+	backends  answers[api.Key, []*corev1.Pod] // by Service
 	obstacles answers[podPort, obstacle]
 	ports     answers[*corev1.Pod, podspec.NamedPorts]
 	sizes     answers[*networkingv1.NetworkPolicy, int]
@@ -141,7 +142,9 @@ func (c *policyCheck) podsWith(namespace string, set labels.Set) []*corev1.Pod {
 
 // obstacleTo returns the first obstacle between any pod of ingressd and any pod of a Service.
 func (c *policyCheck) obstacleTo(to ingresses.Connection) obstacle {
-	for _, pod := range c.podsWith(to.Service.Namespace, to.Service.Spec.Selector) {
+	service := keyOf(services, to.Service.Namespace, to.Service.Name)
+	backends := c.backends.get(service, func() []*corev1.Pod { return c.podsWith(service.Namespace, to.Service.Spec.Selector) })
+	for _, pod := range backends {
 		for _, port := range tcpNumbers(c.namedPortsOf(pod), to.Port) {
 			if c.work[c.account] > maxPolicyWork {
 				return obstacle{}
