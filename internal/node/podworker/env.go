@@ -17,6 +17,9 @@ import (
 // the default limits the kernel refuses to start a program that gets more.
 const maxArguments = 2 << 20
 
+// maxVariables limits a container's variables, each of which takes about 200 bytes in noded, however short it is.
+const maxVariables = 20_000
+
 // environment holds variables in the order in which they were first set.
 type environment struct {
 	names  []string
@@ -50,6 +53,10 @@ func tooLong(what string) error {
 func (e *environment) base(name, value string) error {
 	if _, ok := e.values[name]; !ok {
 		e.names = append(e.names, name)
+	}
+	if len(e.names) > maxVariables {
+		return fmt.Errorf("with env %q, the container has more than %d variables; remove some, or set enableServiceLinks: false",
+			name, maxVariables)
 	}
 	e.values[name] = value
 	return e.grow(fmt.Sprintf("env %q", name), name+value)

@@ -285,6 +285,21 @@ func TestVariablesCountAsEncoded(t *testing.T) {
 	}
 }
 
+func TestNumberOfVariablesIsLimited(t *testing.T) {
+	e := newEnvironment()
+	for i := range maxVariables {
+		if err := e.set(fmt.Sprint("V", i), ""); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := e.set("V0", "again"); err != nil {
+		t.Errorf("a variable cannot be overridden: %v", err)
+	}
+	if err := e.set("MORE", ""); err == nil {
+		t.Error("a further variable is accepted")
+	}
+}
+
 func TestPairs(t *testing.T) {
 	if got, want := pairs(map[string]string{"b": "2\n\"x\"", "a": "1"}), "a=\"1\"\nb=\"2\\n\\\"x\\\"\""; got != want {
 		t.Errorf("%q, want %q", got, want)

@@ -94,11 +94,11 @@ func (r hookRunner) preStop(p *podRecord, c *container) func(ctx context.Context
 	}
 }
 
-// hook returns a function that runs a hook; it reads nothing of the record.
+// hook returns a function that runs a hook; it reads nothing of the record. Nor does it retain spec, which points into
+// all containers of one version of the pod.
 func (r hookRunner) hook(
 	p *podRecord, h *corev1.LifecycleHandler, spec *corev1.Container, id string,
 ) func(context.Context) error {
-	address := p.address()
 	switch {
 	case h.Exec != nil:
 		run := command(r.runtime, p.uid(), id, h.Exec.Command, maxHookOutput)
@@ -110,10 +110,10 @@ func (r hookRunner) hook(
 			return err
 		}
 	case h.HTTPGet != nil:
-		return func(ctx context.Context) error {
-			target, err := httpTarget(h.HTTPGet, spec, address, hookAgent)
-			if err != nil {
-				return err
+		target, invalid := httpTarget(h.HTTPGet, spec, p.address(), hookAgent)
+		return func(ctx context.Context) (err error) {
+			if invalid != nil {
+				return invalid
 			}
 			noSlot := r.slots.Do(ctx, func() { _, _, err = target.Get(ctx) })
 			return errors.Join(noSlot, err)

@@ -1,7 +1,9 @@
 package podworker
 
 import (
+	goruntime "runtime"
 	"testing"
+	"weak"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
@@ -26,4 +28,17 @@ func TestPodWithoutAddressReachesNoPortOfTheNode(t *testing.T) {
 			t.Errorf("probe %v: got %v (%s), want Unknown", h, got, message)
 		}
 	}
+}
+
+// A hook can wait for a whole grace period, while the pod gets a new version for each of its containers.
+func TestHookRetainsNoVersionOfThePod(t *testing.T) {
+	handler := &corev1.LifecycleHandler{HTTPGet: &corev1.HTTPGetAction{Host: "127.0.0.1", Port: intstr.FromInt32(1)}}
+	spec := &corev1.Container{Name: "a"}
+	retained := weak.Make(spec)
+	run := hookRunner{}.hook(&podRecord{pod: &corev1.Pod{}}, handler, spec, "a")
+	goruntime.GC()
+	if retained.Value() != nil {
+		t.Error("the hook retains its container's spec")
+	}
+	goruntime.KeepAlive(run)
 }

@@ -306,9 +306,6 @@ func NewLines(s Stream) *Lines { return &Lines{stream: s} }
 // call.
 func (l *Lines) Append(out []byte, at time.Time) []byte {
 	l.buf = l.buf[:0]
-	if cap(l.buf) > 4*MaxLine {
-		l.buf = nil // free the buffer after a burst of short lines, which is rare
-	}
 	for len(out) > 0 {
 		i := bytes.IndexByte(out, '\n')
 		text := out
@@ -329,7 +326,11 @@ func (l *Lines) Append(out []byte, at time.Time) []byte {
 		l.line(text, at, false)
 		out = out[i+1:]
 	}
-	return l.buf
+	lines := l.buf
+	if cap(l.buf) > 2*MaxLine {
+		l.buf = nil // short lines grow fiftyfold with their timestamps, and the next call may never come
+	}
+	return lines
 }
 
 // Flush returns the remaining output as a last line, which is marked partial because it has no line
