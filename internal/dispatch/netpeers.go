@@ -261,9 +261,6 @@ func policySelects(p *networkingv1.NetworkPolicy, pod *api.Record) bool {
 
 // concernsPolicy reports whether a change of a pod or namespace can change the addresses in a policy.
 func concernsPolicy(s *store.Snapshot, p *networkingv1.NetworkPolicy, e store.Event) bool {
-	if selectors(p) > maxSelectors {
-		return false
-	}
 	if e.Key().Resource == "namespaces" {
 		return e.Old == nil || e.New == nil || !maps.Equal(e.Old.Index.Labels, e.New.Index.Labels)
 	}

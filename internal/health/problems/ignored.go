@@ -72,7 +72,7 @@ func addIgnored(s *search, key api.Key, obj api.Object, warnings []string) {
 			Quiet:  true,
 		}
 		s.complete(f)
-		f.Silenced = silenced(s.snap, f)
+		f.Silenced = s.isSilenced(f)
 		s.ignored[key] = append(s.ignored[key], f)
 	}
 }

@@ -269,7 +269,10 @@ func toolsOf(s *search, key api.Key, subject string) managers {
 }
 
 // isName reports whether a text can be the name of a tool's object.
-func isName(text string) bool { return len(validation.IsDNS1123Subdomain(text)) == 0 }
+func isName(text string) bool {
+	isShort := len(text) <= validation.DNS1123SubdomainMaxLength // the regular expression reads a text of any length
+	return isShort && len(validation.IsDNS1123Subdomain(text)) == 0
+}
 
 // argoApplication returns the Application of Argo CD that manages an object, or the zero key. Its namespace may be empty.
 func argoApplication(s *search, key api.Key, meta *metav1.ObjectMeta) api.Key {

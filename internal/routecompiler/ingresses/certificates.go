@@ -45,6 +45,10 @@ type certificateSet struct {
 	faults []certificateFault
 }
 
+// maxFaults limits the certificateFaults of an Ingress, which can name 24 Secrets for each host. It exceeds maxProblems, because
+// a fault may turn out to be harmless.
+const maxFaults = 500
+
 // offerAll offers the certificates of an Ingress to the hosts that it may serve.
 func (s *certificateSet) offerAll(in *ingress) {
 	if len(in.secrets) == 0 {
@@ -55,6 +59,7 @@ func (s *certificateSet) offerAll(in *ingress) {
 			h.secured = append(h.secured, in.Namespace)
 		}
 	}
+	limit := len(s.faults) + maxFaults
 	for _, name := range in.hosts {
 		h := s.owners.hosts[name]
 		if s.owners.grant(name, in.Namespace, nil) < mayCertify {
@@ -68,7 +73,8 @@ func (s *certificateSet) offerAll(in *ingress) {
 		}
 		if len(names) > 0 {
 			secure(name)
-			s.faults = append(s.faults, s.offer(in, h, names)...)
+			faults := s.offer(in, h, names)
+			s.faults = append(s.faults, faults[:min(len(faults), limit-len(s.faults))]...)
 		}
 	}
 	for _, name := range in.viaTLS {

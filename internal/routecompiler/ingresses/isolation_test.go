@@ -120,3 +120,18 @@ func TestBrokenPathsCountAsExpressions(t *testing.T) {
 		}
 	}
 }
+
+func TestHostsDoNotMultiplyTheFaultsOfCertificates(t *testing.T) {
+	c := newCluster(t)
+	parts := []string{"tls first", "tls second"}
+	for i := range maxFaults {
+		parts = append(parts, fmt.Sprintf("h%d.x/ web", i))
+	}
+	list := []*ingress{parse(c.ingress("a/many", parts...), nil, false)}
+	b := c.compiler.newBuild(inputs{objects: c, model: &gateways.Model{}, ingresses: list}, maxSize)
+	b.fill(nil)
+	b.certificates.offerAll(list[0]) // fill has used a copy of the set
+	if got := len(b.certificates.faults); got != maxFaults {
+		t.Errorf("%d faults, want %d", got, maxFaults)
+	}
+}
