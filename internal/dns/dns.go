@@ -78,7 +78,8 @@ type Config struct {
 	// Searches reports whether a client has a namespace in its search list, and so gets the namespace's
 	// aliases and private services. It is called only for their names. If it is nil, no client gets any.
 	Searches func(client netip.Addr, namespace string) bool
-	// Namespace returns the namespace of a client, whose pods share a part of Forwards. It may be nil.
+	// Namespace returns the namespace of a client, whose pods share a part of Forwards and take turns with queries
+	// about ports. It may be nil.
 	Namespace func(client netip.Addr) string
 	// Internal reports whether none of a client's questions may leave the node. It may be nil.
 	Internal func(client netip.Addr) bool

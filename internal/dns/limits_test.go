@@ -8,12 +8,15 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/miekg/dns"
 
 	"github.com/wherry-project/wherry/internal/base/liveheap"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func TestLongQueryIsNotUnpacked(t *testing.T) {
@@ -159,4 +162,34 @@ func TestCacheHoldsNoUnpackedAnswers(t *testing.T) {
 	if each := (liveheap.Size() - before) / entries; len(c.m) != entries || each > 4*maxCacheSize {
 		t.Errorf("%d answers take %d bytes each, want %d of about %d", len(c.m), each, entries, maxCacheSize)
 	}
+}
+
+func TestQueriesAboutPortsWaitOnlyForTheirNamespace(t *testing.T) {
+	s := unstarted(t)
+	s.SetRecords(cluster())
+	eve := netip.MustParseAddr("10.244.0.2")
+	s.cfg.Namespace = func(a netip.Addr) string { return map[netip.Addr]string{eve: "eve", eve.Next(): "shop"}[a] }
+	faketime.Test(t, func(t *testing.T) {
+		isAnswered := func(from netip.Addr, name string, qtype uint16) bool {
+			return s.respondInTurn(t.Context(), new(dns.Msg).SetQuestion(name+".svc.cluster.local.", qtype), from, false) != nil
+		}
+		release, _ := s.portQueries.Acquire(nil, "eve", 1) // a slow answer
+		var waiting sync.WaitGroup
+		for range maxPortQueries - 1 {
+			waiting.Go(func() {
+				if !isAnswered(eve, "web.default", dns.TypeSRV) {
+					t.Error("a query that has waited is dropped")
+				}
+			})
+		}
+		synctest.Wait()
+		if isAnswered(eve, "web.default", dns.TypeANY) || isAnswered(eve, "_tcp.web.default", dns.TypeA) {
+			t.Error("a query beyond the limit is answered")
+		}
+		if !isAnswered(eve, "web.default", dns.TypeA) || !isAnswered(eve.Next(), "web.default", dns.TypeSRV) {
+			t.Error("a query for an address, or from another namespace, is dropped")
+		}
+		release()
+		waiting.Wait()
+	})
 }

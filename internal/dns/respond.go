@@ -1,6 +1,7 @@
 package dns
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/netip"
@@ -17,11 +18,10 @@ const maxChain = 8
 // serve answers one message.
 func (s *Server) serve(ctx context.Context, w dns.ResponseWriter, req *dns.Msg, tcp bool) {
 	e := answered{began: time.Now(), from: remote(w.RemoteAddr()), tcp: tcp, in: req.Len()}
-	m := s.respond(ctx, req, e.from)
+	m := s.respondInTurn(ctx, req, e.from, tcp)
 	if m == nil {
 		return
 	}
-	fit(m, req, tcp)
 	if len(req.Question) > 0 {
 		e.qtype = req.Question[0].Qtype
 	}
@@ -32,6 +32,45 @@ func (s *Server) serve(ctx context.Context, w dns.ResponseWriter, req *dns.Msg, 
 	s.cfg.Metrics.observe(e)
 	// If the client has gone, there is no one to report the error to.
 	_ = w.WriteMsg(m)
+}
+
+// respondInTurn returns the answer in the size that the client accepts, or nil if req is dropped. A namespace gets one answer about ports
+// at a time, so that its queries cannot occupy all processors.
+func (s *Server) respondInTurn(ctx context.Context, req *dns.Msg, from netip.Addr, tcp bool) *dns.Msg {
+	if s.asksAboutPorts(req) {
+		release, ok := s.portQueries.Acquire(ctx.Done(), s.accountOf(from), 1)
+		if !ok {
+			return nil
+		}
+		defer release()
+	}
+	m := s.respond(ctx, req, from)
+	if m != nil {
+		fit(m, req, tcp)
+	}
+	return m
+}
+
+// asksAboutPorts reports whether the answer depends on the ports of a service, of which there can be thousands. No such answer waits
+// for an upstream.
+func (s *Server) asksAboutPorts(req *dns.Msg) bool {
+	if len(req.Question) != 1 {
+		return false
+	}
+	q := req.Question[0]
+	if !asksFor(q.Qtype, dns.TypeSRV) && !strings.HasPrefix(q.Name, "_") {
+		return false
+	}
+	_, _, inCluster := cut(q.Name, s.domain)
+	return inCluster
+}
+
+// accountOf returns the namespace of a pod, or the address of any other client.
+func (s *Server) accountOf(client netip.Addr) string {
+	if s.cfg.Namespace == nil {
+		return client.String()
+	}
+	return cmp.Or(s.cfg.Namespace(client), client.String())
 }
 
 func remote(a net.Addr) netip.Addr {

@@ -15,6 +15,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/wherry-project/wherry/internal/base/connlimit"
+	"github.com/wherry-project/wherry/internal/base/keyed"
 )
 
 // Bounds on one server.
@@ -23,6 +24,8 @@ const (
 	maxUDP      = 4096 // largest answer accepted or sent over UDP
 	ednsUDP     = 1232 // size that this server advertises
 	maxTCPConns = 512
+	// maxPortQueries is how many queries about ports may wait for each namespace. Further ones are dropped.
+	maxPortQueries = 256
 	// maxQuery is how much of a query is unpacked; the longest question needs about half. The compressed names in other records can
 	// take 500 times their size in memory.
 	maxQuery = 512
@@ -45,6 +48,8 @@ type Server struct {
 	current atomic.Pointer[current]
 	turn    atomic.Uint32
 	forward *forwarder
+
+	portQueries keyed.Slots[string] // by accountOf
 }
 
 // current is the active version of the records and the time at which it was set.
@@ -67,6 +72,7 @@ func Open(cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("open DNS server: %w", err)
 	}
 	s := &Server{cfg: cfg, domain: dns.Fqdn(cfg.Domain), forward: newForwarder(cfg)}
+	s.portQueries.MaxUsers = maxPortQueries
 	s.suffix = "." + strings.ToLower(s.domain)
 	for _, a := range cfg.Listen {
 		l, err := listen(a)

@@ -4,6 +4,9 @@ import "sync"
 
 // Slots is one semaphore per key. It stores only the semaphores that are in use. The zero value is ready to use.
 type Slots[K comparable] struct {
+	// MaxUsers limits the callers that hold a slot of a key or wait for one; further calls fail at once. Zero means no limit.
+	MaxUsers int
+
 	mu    sync.Mutex
 	inUse map[K]*semaphore
 }
@@ -14,9 +17,12 @@ type semaphore struct {
 }
 
 // Acquire waits for a slot of key, in the order of the calls. All calls must pass the same limit. Acquire reports false if done
-// is closed first. Otherwise the caller must call release once.
+// is closed first, or if the key has MaxUsers. Otherwise the caller must call release once.
 func (s *Slots[K]) Acquire(done <-chan struct{}, key K, limit int) (release func(), ok bool) {
 	sem := s.join(key, limit)
+	if sem == nil {
+		return nil, false
+	}
 	select {
 	case sem.taken <- struct{}{}:
 		return func() {
@@ -29,6 +35,7 @@ func (s *Slots[K]) Acquire(done <-chan struct{}, key K, limit int) (release func
 	}
 }
 
+// join returns nil if the key has MaxUsers.
 func (s *Slots[K]) join(key K, limit int) *semaphore {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -37,6 +44,9 @@ func (s *Slots[K]) join(key K, limit int) *semaphore {
 	}
 	if s.inUse[key] == nil {
 		s.inUse[key] = &semaphore{taken: make(chan struct{}, limit)}
+	}
+	if s.MaxUsers > 0 && s.inUse[key].users == s.MaxUsers {
+		return nil
 	}
 	s.inUse[key].users++
 	return s.inUse[key]
