@@ -60,18 +60,32 @@ func (x *execution) serve(kill func()) {
 	_ = x.conn.WriteJSON(shim.FrameExit, exit)
 }
 
+// maxDetached limits the detached programs of a pod whose output is still open. Each takes about 20 KiB outside the pod's limits.
+const maxDetached = 256
+
 // spawn starts a program in a container, and leaves it running.
 func (s *server) spawn(caller *os.File, req *shim.Request) error {
+	select {
+	case s.detached <- struct{}{}:
+	default:
+		return shim.Errorf(shim.KindInvalid, "the pod has %d detached programs; end some, or restart their container", maxDetached)
+	}
 	run, err := s.startExec(caller, req)
 	if err != nil {
+		<-s.detached
 		return err
 	}
-	for _, f := range []*os.File{run.stdout, run.stderr} {
-		go func() { // ends with the container at the latest
-			defer f.Close()
-			_, _ = io.Copy(io.Discard, f)
-		}()
-	}
+	go func() { // ends with the container at the latest
+		var streams sync.WaitGroup
+		for _, f := range []*os.File{run.stdout, run.stderr} {
+			streams.Go(func() {
+				defer f.Close()
+				_, _ = io.Copy(io.Discard, f)
+			})
+		}
+		streams.Wait()
+		<-s.detached
+	}()
 	return nil
 }
 

@@ -15,7 +15,7 @@ func TestStartingExecsAreLimited(t *testing.T) { faketime.Test(t, testStartingEx
 
 func testStartingExecs(t *testing.T) {
 	began := time.Now()
-	s := &server{startingExecs: make(chan struct{}, maxStartingExecs)}
+	s := &server{startingExecs: make(chan struct{}, maxStartingExecs), detached: make(chan struct{}, 1)}
 	expect := func(caller *os.File, want string) {
 		t.Helper()
 		_, err := s.do(caller, &shim.Request{Op: shim.OpSpawn, Container: "missing", Exec: &shim.Exec{}})
@@ -33,6 +33,14 @@ func testStartingExecs(t *testing.T) {
 	expect(present, "missing")
 	if waited := time.Since(began); waited > 0 {
 		t.Errorf("the execs have waited for %v", waited)
+	}
+}
+
+func TestDetachedProgramsAreLimited(t *testing.T) {
+	s := &server{detached: make(chan struct{}, 1)}
+	s.detached <- struct{}{}
+	if _, err := s.do(nil, &shim.Request{Op: shim.OpSpawn}); err == nil || !strings.Contains(err.Error(), "detached programs") {
+		t.Errorf("got %v, want an error about detached programs", err)
 	}
 }
 

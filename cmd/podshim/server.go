@@ -24,6 +24,7 @@ type server struct {
 	early atomic.Pointer[podrun] // the podrun of a spare shim, for the first container
 
 	startingExecs chan struct{} // has an element for each exec that is being started
+	detached      chan struct{} // has an element for each detached program whose output is open
 
 	entering sync.RWMutex // held while a podrun is running; see enter
 	holding  bool         // whether containers are frozen meanwhile; guarded by entering
@@ -39,6 +40,7 @@ func newServer() *server {
 	return &server{
 		reaper:        newReaper(),
 		startingExecs: make(chan struct{}, maxStartingExecs),
+		detached:      make(chan struct{}, maxDetached),
 		containers:    map[string]*container{},
 		changed:       make(chan struct{}),
 		stopped:       make(chan struct{}),

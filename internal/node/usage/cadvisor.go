@@ -92,12 +92,15 @@ func (m *Meter) rows(s snapshot) (rows []row, links []link) {
 	return rows, links
 }
 
+// maxImageLabel is the length of the longest valid name. Each series repeats the name, and a running container's spec may get any text.
+const maxImageLabel = 512
+
 // imageAndShares returns a container's image, and its CPU request in the unit of cgroup v1.
 func imageAndShares(p *corev1.Pod, name string) (image string, shares int64) {
 	for _, list := range [][]corev1.Container{p.Spec.Containers, p.Spec.InitContainers} {
 		for i := range list {
 			if c := &list[i]; c.Name == name {
-				return c.Image, max(c.Resources.Requests.Cpu().MilliValue()*1024/1000, minShares)
+				return c.Image[:min(len(c.Image), maxImageLabel)], max(c.Resources.Requests.Cpu().MilliValue()*1024/1000, minShares)
 			}
 		}
 	}
