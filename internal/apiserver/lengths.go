@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -31,6 +32,9 @@ const (
 
 // maxResourceNames limits the different resources of a pod. The sum of its requests takes time for each name and each init container.
 const maxResourceNames = 32
+
+// maxAffinityPorts limits a Service with session affinity. A node remembers 65,535 pairs of a client and a port for all namespaces.
+const maxAffinityPorts = 200
 
 // maxTextBytes limits the names and paths in a spec, which daemons parse, and repeat in the status of each container. It is PATH_MAX.
 const maxTextBytes = 4096
@@ -70,8 +74,8 @@ func isFreeText(path []byte) bool {
 	return name == "command[*]" || name == "args[*]" || name == "value"
 }
 
-// checkLengths limits the metadata of all kinds, the lists, maps and names of pods, workloads, Services, claims and autoscalers,
-// and the selectors of the other namespaced kinds. A stored field that is too long may stay, but not grow.
+// checkLengths limits the metadata of all kinds, the lists, maps and names of pods, workloads, Services, Ingresses, claims and
+// autoscalers, and the selectors of the other namespaced kinds. A stored field that is too long may stay, but not grow.
 func checkLengths(r *admission.Request) error {
 	if err := cmp.Or(checkMetadataLengths(r), checkOwnerLengths(r)); err != nil {
 		return err
@@ -79,6 +83,8 @@ func checkLengths(r *admission.Request) error {
 	switch r.Object.(type) {
 	case *networkingv1.NetworkPolicy, *policyv1.PodDisruptionBudget, *storagev1.CSIStorageCapacity:
 		return checkSelectorLengths(r)
+	case *networkingv1.Ingress:
+		return checkListLengths(r)
 	case *autoscalingv2.HorizontalPodAutoscaler, *corev1.PersistentVolumeClaim:
 		return cmp.Or(checkSelectorLengths(r), checkListLengths(r))
 	}
@@ -156,8 +162,11 @@ func checkListLengths(r *admission.Request) error {
 			forbid(path, "has %d bytes, and the limit is %d; shorten it", n, maxTextBytes)
 		}
 	}
-	if n := len(now.resourceNames); n > maxResourceNames && n > len(before().resourceNames) {
+	if n := len(now.resources); n > maxResourceNames && n > len(before().resources) {
 		forbid("spec", "requests and limits name %d different resources, and the limit is %d; remove some", n, maxResourceNames)
+	}
+	if n := portsWithAffinity(r.Object); n > maxAffinityPorts && n > portsWithAffinity(r.Old) {
+		forbid("spec.ports", "has %d entries, and the limit with sessionAffinity is %d; remove some, or the affinity", n, maxAffinityPorts)
 	}
 	if n := placementEntries(now.entries); n > maxPlacementEntries && n > placementEntries(before().entries) {
 		const format = "affinity and topologySpreadConstraints have %d entries in all, and the limit is %d; select by a common label"
@@ -165,6 +174,14 @@ func checkListLengths(r *admission.Request) error {
 	}
 	slices.SortStableFunc(errs, func(a, b *field.Error) int { return cmp.Compare(a.Field, b.Field) })
 	return invalid(r, errs)
+}
+
+// portsWithAffinity returns 0 for everything but a Service with session affinity. obj may be nil.
+func portsWithAffinity(obj api.Object) int {
+	if svc, ok := obj.(*corev1.Service); ok && svc.Spec.SessionAffinity == corev1.ServiceAffinityClientIP {
+		return len(svc.Spec.Ports)
+	}
+	return 0
 }
 
 func placementEntries(entries map[string]int) (total int) {
@@ -197,15 +214,15 @@ func selectorEntries(obj api.Object) (total int) {
 
 // lengths describes an object. Its paths have the form spec.containers[*].ports.
 type lengths struct {
-	entries       map[string]int // the sum of the lists or maps at a path
-	longTexts     map[string]int // the bytes of the longest string at a path, if it exceeds maxTextBytes
-	resourceNames map[corev1.ResourceName]bool
+	entries   map[string]int      // the sum of the lists or maps at a path
+	longTexts map[string]int      // the bytes of the longest string at a path, if it exceeds maxTextBytes
+	resources corev1.ResourceList // has the names in all requests and limits
 }
 
 // measure skips the status, to which controllers must always be able to add, and the object's own metadata except its labels. obj may
 // be nil.
 func measure(obj api.Object) lengths {
-	l := lengths{entries: map[string]int{}, longTexts: map[string]int{}, resourceNames: map[corev1.ResourceName]bool{}}
+	l := lengths{entries: map[string]int{}, longTexts: map[string]int{}, resources: corev1.ResourceList{}}
 	if obj != nil {
 		l.entries[ownLabels] = len(obj.GetLabels())
 		l.add(reflect.ValueOf(obj), make([]byte, 0, 256))
@@ -224,11 +241,6 @@ func (l lengths) add(v reflect.Value, path []byte) {
 		}
 	case reflect.Map:
 		l.entries[string(path[1:])] += v.Len()
-		if list, ok := reflect.TypeAssert[corev1.ResourceList](v); ok {
-			for name := range list {
-				l.resourceNames[name] = true
-			}
-		}
 	case reflect.Slice:
 		if v.Type().Elem().Kind() == reflect.Uint8 { // such as the managed fields of a template
 			return
@@ -238,6 +250,10 @@ func (l lengths) add(v reflect.Value, path []byte) {
 			l.add(v.Index(i), append(path, "[*]"...))
 		}
 	case reflect.Struct:
+		if r, ok := reflect.TypeAssert[corev1.ResourceRequirements](v); ok {
+			maps.Copy(l.resources, r.Requests)
+			maps.Copy(l.resources, r.Limits)
+		}
 		for i := range v.NumField() {
 			if !v.Field(i).CanInterface() || v.Field(i).IsZero() {
 				continue

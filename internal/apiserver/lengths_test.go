@@ -92,6 +92,8 @@ func TestLongListsAreRefused(t *testing.T) {
 		{"placement", "pods", placed(501), "topologySpreadConstraints have 1001 entries"},
 		{"placement in a template", "jobs.batch", "template: {spec: {" + placed(501) + "}}", "topologySpreadConstraints have 1001 entries"},
 		{"a Service", "services", "ports: " + list(5001, "{name: p%[1]d, port: %[1]d}"), "spec.ports: Forbidden"},
+		{"session affinity", "services", "sessionAffinity: ClientIP, ports: " + list(201, "{name: p%[1]d, port: %[1]d}"),
+			"the limit with sessionAffinity is 200"},
 		{"a selector at the limit", policies, "podSelector: " + selector(1000), ""},
 		{"the sum of selectors", policies, "podSelector: " + selector(500) + ", egress: [{to: [{podSelector: " + selector(501) + "}]}]",
 			"the selectors have 1001 entries"},
@@ -101,6 +103,7 @@ func TestLongListsAreRefused(t *testing.T) {
 			"maxReplicas: 1, scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: a}, metrics: " +
 				list(101, "{type: Resource, resource: {name: cpu, target: {type: Utilization, averageUtilization: %d}}}"),
 			"spec.metrics: Forbidden: has 101 entries"},
+		{"an Ingress", "ingresses.networking.k8s.io", "rules: " + list(5001, "{host: h%d}"), "spec.rules: Forbidden"},
 		{"a claim's volume", "persistentvolumeclaims", "volumeName: " + long, "spec.volumeName: Forbidden"},
 		{"a claim", "persistentvolumeclaims", "selector: " + selector(1001), "the selectors have 1001 entries"},
 	} {

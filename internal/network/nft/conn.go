@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"slices"
 	"time"
 
 	"github.com/google/nftables"
@@ -160,20 +161,36 @@ func (c *Conn) DropElements(ctx context.Context, family Family, table string, se
 	if err != nil {
 		return errors.Join(err, c.redial())
 	}
-	for _, e := range found {
-		if !drop(e) {
-			continue
-		}
-		// Delete the elements one by one: an element that has timed out meanwhile would fail the
-		// whole transaction.
-		if err := c.conn.SetDeleteElements(b.set(set), []nftables.SetElement{{Key: []byte(e.Key)}}); err == nil {
-			err = c.conn.Flush()
-			if err != nil && !errors.Is(err, unix.ENOENT) {
-				return errors.Join(fmt.Errorf("delete element of %s: %w", set.Name, err), c.redial())
-			}
+	const perTransaction = 256
+	for chunk := range slices.Chunk(slices.DeleteFunc(found, func(e Element) bool { return !drop(e) }), perTransaction) {
+		if err := b.dropElements(set, chunk); err != nil {
+			return errors.Join(fmt.Errorf("delete elements of %s: %w", set.Name, err), c.redial())
 		}
 	}
 	return nil
+}
+
+// dropElements deletes elements that may time out meanwhile. Such an element fails its whole transaction, whose halves are then
+// tried separately.
+func (b *batch) dropElements(set *Set, elements []Element) error {
+	keys := make([]nftables.SetElement, len(elements))
+	for i, e := range elements {
+		keys[i].Key = []byte(e.Key)
+	}
+	if err := b.conn.SetDeleteElements(b.set(set), keys); err != nil {
+		return err
+	}
+	if err := b.conn.Flush(); !errors.Is(err, unix.ENOENT) {
+		return err
+	}
+	half := len(elements) / 2
+	if half == 0 {
+		return nil
+	}
+	if err := b.dropElements(set, elements[:half]); err != nil {
+		return err
+	}
+	return b.dropElements(set, elements[half:])
 }
 
 func (c *Conn) deadline(ctx context.Context) error {

@@ -187,6 +187,47 @@ func testRuleset(t *testing.T, r ruleset) {
 	}
 }
 
+func TestElementsThatHaveTimedOutStopNoDeletion(t *testing.T) {
+	path := testkit.ScratchNetNS(t).Path
+	open := func() *nft.Conn {
+		c, err := nft.Open(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close() })
+		return c
+	}
+	c := open()
+	timer := open() // deletes elements, as their timeouts would
+	set := nft.Set{Name: "marks", Key: []nft.Type{nft.TypeMark}}
+	for i := range uint32(600) {
+		set.Elements = append(set.Elements, nft.Element{Key: nft.Mark(i)})
+	}
+	table := &nft.Table{Family: nft.IPv4, Name: "wherry-test", Sets: []nft.Set{set}}
+	if err := c.Commit(t.Context(), nft.Diff(nil, table)); err != nil {
+		t.Fatal(err)
+	}
+	drop := func(c *nft.Conn, selects func(nft.Element) bool) {
+		if err := c.DropElements(t.Context(), table.Family, table.Name, &set, selects); err != nil {
+			t.Fatal(err)
+		}
+	}
+	drop(c, func(e nft.Element) bool {
+		if e.Key == nft.Mark(7) || e.Key == nft.Mark(8) {
+			drop(timer, func(other nft.Element) bool { return other.Key == e.Key })
+		}
+		return e.Key != nft.Mark(0)
+	})
+	var left []nft.Data
+	drop(c, func(e nft.Element) bool {
+		left = append(left, e.Key)
+		return false
+	})
+	if !slices.Equal(left, []nft.Data{nft.Mark(0)}) {
+		t.Errorf("%d elements are left, want only the first", len(left))
+	}
+}
+
 func TestText(t *testing.T) {
 	want := `table ip wherry-test {
 	map frontends {
