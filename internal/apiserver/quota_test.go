@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -542,7 +543,11 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "system:
 	}
 	put := func(size int, managers []metav1.ManagedFieldsEntry, dry bool) error {
 		m := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: "a", ManagedFields: managers}}
-		m.OwnerReferences = []metav1.OwnerReference{{APIVersion: "example.org/v1", Kind: "X", Name: strings.Repeat("x", size), UID: "u"}}
+		for i := 0; i*4000 < size; i++ {
+			owner := metav1.OwnerReference{APIVersion: "example.org/v1", Kind: "X", UID: types.UID(fmt.Sprint(i))}
+			owner.Name = strings.Repeat("x", min(4000, size-i*4000))
+			m.OwnerReferences = append(m.OwnerReferences, owner)
+		}
 		_, err := c.api.Update(t.Context(), jane, c.at("configmaps", "demo", "a", ""), m, api.WriteOptions{DryRun: dry})
 		return err
 	}

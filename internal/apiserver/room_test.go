@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"sort"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -42,9 +43,11 @@ func TestUserLeavesRoomForTheEndOfAPod(t *testing.T) {
 	}{
 		{"annotation", func(*corev1.Pod) {}},
 		{"managed fields that grow", func(p *corev1.Pod) { p.ManagedFields = growingOwners() }},
-		{"owner whose UID the index repeats", func(p *corev1.Pod) {
-			p.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: "o"}}
-			p.OwnerReferences[0].UID = types.UID(strings.Repeat("u", 40000))
+		{"owners whose UIDs the index repeats", func(p *corev1.Pod) {
+			for i := range 10 {
+				uid := types.UID(strings.Repeat(strconv.Itoa(i), 4000))
+				p.OwnerReferences = append(p.OwnerReferences, metav1.OwnerReference{APIVersion: "v1", Kind: "Pod", Name: "o", UID: uid})
+			}
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
