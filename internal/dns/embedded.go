@@ -73,14 +73,28 @@ func NewEmbedded(cfg EmbeddedConfig) *Embedded {
 func (e *Embedded) Run(ctx context.Context, udp net.PacketConn, tcp net.Listener) error {
 	handler := func(tcp bool) dns.HandlerFunc {
 		return func(w dns.ResponseWriter, req *dns.Msg) {
-			m := reply(req, true, func(m *dns.Msg) { e.question(ctx, m, req) })
-			if m != nil {
-				fit(m, req, tcp)
+			if m := e.respond(ctx, req, tcp); m != nil {
 				_ = w.WriteMsg(m) // if the client has gone, there is no one to report the error to
 			}
 		}
 	}
 	return runAll(ctx, transports(udp, connlimit.Listener(tcp, maxEmbeddedConns), handler))
+}
+
+// respond returns the answer in the size that the client accepts, or nil if req is dropped.
+func (e *Embedded) respond(ctx context.Context, req *dns.Msg, tcp bool) *dns.Msg {
+	if node := e.cfg.Node(); node != nil && e.forward == nil {
+		release, ok := node.awaitTurn(ctx, req, e.cfg.Client)
+		if !ok {
+			return nil
+		}
+		defer release()
+	}
+	m := reply(req, true, func(m *dns.Msg) { e.question(ctx, m, req) })
+	if m != nil {
+		fit(m, req, tcp)
+	}
+	return m
 }
 
 // question fills m with the answer to the only question of req.

@@ -189,6 +189,10 @@ func TestQueriesAboutPortsWaitOnlyForTheirNamespace(t *testing.T) {
 		if !isAnswered(eve, "web.default", dns.TypeA) || !isAnswered(eve.Next(), "web.default", dns.TypeSRV) {
 			t.Error("a query for an address, or from another namespace, is dropped")
 		}
+		embedded := NewEmbedded(EmbeddedConfig{Client: eve, Node: func() *Server { return s }})
+		if embedded.respond(t.Context(), new(dns.Msg).SetQuestion("web.default.svc.cluster.local.", dns.TypeSRV), false) != nil {
+			t.Error("a Compose container's query beyond the limit is answered")
+		}
 		release()
 		waiting.Wait()
 	})

@@ -34,21 +34,27 @@ func (s *Server) serve(ctx context.Context, w dns.ResponseWriter, req *dns.Msg, 
 	_ = w.WriteMsg(m)
 }
 
-// respondInTurn returns the answer in the size that the client accepts, or nil if req is dropped. A namespace gets one answer about ports
-// at a time, so that its queries cannot occupy all processors.
+// respondInTurn returns the answer in the size that the client accepts, or nil if req is dropped.
 func (s *Server) respondInTurn(ctx context.Context, req *dns.Msg, from netip.Addr, tcp bool) *dns.Msg {
-	if s.asksAboutPorts(req) {
-		release, ok := s.portQueries.Acquire(ctx.Done(), s.accountOf(from), 1)
-		if !ok {
-			return nil
-		}
-		defer release()
+	release, ok := s.awaitTurn(ctx, req, from)
+	if !ok {
+		return nil
 	}
+	defer release()
 	m := s.respond(ctx, req, from)
 	if m != nil {
 		fit(m, req, tcp)
 	}
 	return m
+}
+
+// awaitTurn reports whether req is to be answered; the caller must then call release. A namespace gets one answer about ports at a time,
+// so that its queries cannot occupy all processors.
+func (s *Server) awaitTurn(ctx context.Context, req *dns.Msg, from netip.Addr) (release func(), ok bool) {
+	if !s.asksAboutPorts(req) {
+		return func() {}, true
+	}
+	return s.portQueries.Acquire(ctx.Done(), s.accountOf(from), 1)
 }
 
 // asksAboutPorts reports whether the answer depends on the ports of a service, of which there can be thousands. No such answer waits
