@@ -6,15 +6,41 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
+// departure has the addresses of the pods that ended while the Proxy was busy.
+type departure struct {
+	addresses []netip.Addr
+	once      sync.Once
+	err       error
+}
+
 // ForgetClients deletes the session affinities of a pod that has ended, so that the next pod with its addresses does not
-// inherit them.
+// inherit them. Concurrent calls share one pass, because reading a full map takes a second, during which no rules are applied.
 func (p *Proxy) ForgetClients(ctx context.Context, addresses []netip.Addr) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	p.departing.Lock()
+	if p.departure == nil {
+		p.departure = &departure{}
+	}
+	d := p.departure
+	d.addresses = append(d.addresses, addresses...)
+	p.departing.Unlock()
+
+	d.once.Do(func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.departing.Lock()
+		p.departure = nil
+		p.departing.Unlock()
+		d.err = p.forgetClientsLocked(context.WithoutCancel(ctx), d.addresses) // the ruleset has a time limit of its own
+	})
+	return d.err
+}
+
+func (p *Proxy) forgetClientsLocked(ctx context.Context, addresses []netip.Addr) error {
 	for _, s := range p.active() {
 		if !s.hasAffinity() {
 			continue

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -591,5 +592,59 @@ func TestAffinityEndsWithItsClient(t *testing.T) {
 	left, err := r.proxies[0].rules.Elements(t.Context(), nft.IPv4, tableName, &set)
 	if err != nil || len(left) != 1 || addrFrom(left[0].Key[:4]) != other.Addresses[0] {
 		t.Errorf("the affinities are %q, %v", left, err)
+	}
+}
+
+// countingPasses counts the calls of DropElements.
+type countingPasses struct {
+	ruleset
+	passes int
+}
+
+func (c *countingPasses) DropElements(ctx context.Context, f nft.Family, table string, set *nft.Set, drop func(nft.Element) bool) error {
+	c.passes++
+	return c.ruleset.DropElements(ctx, f, table, set, drop)
+}
+
+func TestPodsThatEndTogetherShareAPass(t *testing.T) {
+	r := newRack(t, network.EncapAuto)
+	s := service("demo/sticky", "10.96.1.1", Port{Protocol: TCP, Port: 80, Endpoints: []netip.AddrPort{at(r.pod(0, "a"))}})
+	s.Affinity = time.Hour
+	r.apply(0, []Service{s})
+	clients := []network.Pod{r.pod(0, "b"), r.pod(0, "c"), r.pod(0, "d")}
+	for _, client := range clients {
+		if _, err := ask(client.NetNS, "tcp4", "10.96.1.1:80"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	p := r.proxies[0]
+	p.mu.Lock() // as during an Apply
+	counter := &countingPasses{ruleset: p.rules}
+	p.rules = counter
+	var ending sync.WaitGroup
+	for _, client := range clients {
+		ending.Go(func() {
+			if err := p.ForgetClients(t.Context(), client.Addresses[:1]); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	err := testkit.Until(t, patience, func() error {
+		p.departing.Lock()
+		defer p.departing.Unlock()
+		if p.departure == nil || len(p.departure.addresses) < len(clients) {
+			return errors.New("not all calls wait for one pass")
+		}
+		return nil
+	})
+	p.mu.Unlock()
+	ending.Wait()
+	if err != nil {
+		t.Fatal(err)
+	}
+	set := fixedSet(nft.IPv4, setAffinity)
+	left, err := p.rules.Elements(t.Context(), nft.IPv4, tableName, &set)
+	if err != nil || len(left) > 0 || counter.passes != 1 {
+		t.Errorf("after %d passes, the affinities are %q, %v; want none after one pass", counter.passes, left, err)
 	}
 }

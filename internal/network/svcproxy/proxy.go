@@ -40,6 +40,9 @@ type Proxy struct {
 	host   host     // as of the last Apply
 	tables []*table // IPv4, IPv6
 	health healthPorts
+
+	departing sync.Mutex
+	departure *departure // the next pass of ForgetClients, or nil
 }
 
 // Options configure a Proxy.
