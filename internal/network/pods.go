@@ -251,6 +251,10 @@ func configure(inner *link.Handle, addresses []netip.Addr) error {
 	if err := harden(inner, podLink, slices.ContainsFunc(addresses, netip.Addr.Is6), usual); err != nil { // ::1 on lo still works
 		return err
 	}
+	// The pod's only neighbour is permanent. Unresolved neighbours would stay for seconds in the table that the whole machine shares.
+	if err := inner.DisableARP(l.Index); err != nil {
+		return err
+	}
 	if err := inner.SetUpIndex(l.Index); err != nil {
 		return err
 	}

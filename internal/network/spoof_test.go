@@ -172,6 +172,25 @@ func TestSpoof(t *testing.T) {
 	}
 }
 
+// TestPodResolvesNoNeighbours sends to an address on the pod's link. A program needs no route for that if it sets MSG_DONTROUTE.
+func TestPodResolvesNoNeighbours(t *testing.T) {
+	l := newLab(t)
+	n := l.node(l.host("h1", "10.0.0.1/24"))
+	l.apply(n, config(1))
+	pod := l.attach(n, "a")
+	l.in(pod.NetNS, func(h *link.Handle) error {
+		eth, _, err := h.Find(podLink)
+		if err != nil {
+			return err
+		}
+		return h.Addresses.Add(link.Address{Link: eth.Index, Prefix: prefix("198.18.0.1/24")})
+	})
+	l.send(pod.NetNS, "", "198.18.0.77:9", []byte("anybody?"))
+	if got := l.procNet(pod.NetNS, "arp"); strings.Contains(got, "198.18.0.77") {
+		t.Errorf("the pod has an unresolved neighbour:\n%s", got)
+	}
+}
+
 // TestIPv6OfPods: a pod announces itself as a router. IPv6 works within the pod.
 func TestIPv6OfPods(t *testing.T) {
 	l := newLab(t)

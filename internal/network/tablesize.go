@@ -3,6 +3,8 @@ package network
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -24,7 +26,7 @@ func ConntrackEntries(memory int64) int64 { return min(memory/(16<<10), 4<<20) }
 func SizeConntrack(entries int64, shrink bool) error { return sizeConntrack("/proc", entries, shrink) }
 
 func sizeConntrack(proc string, entries int64, shrink bool) error {
-	if ns, err := os.Readlink(filepath.Join(proc, "self/ns/pid")); err != nil || ns != initialPIDNamespace {
+	if inContainer(proc) {
 		return ErrSharedKernel
 	}
 	// Some kernels let any network namespace write nf_conntrack_max for the whole machine. nf_conntrack_buckets is read-only
@@ -39,6 +41,37 @@ func sizeConntrack(proc string, entries int64, shrink bool) error {
 		return err
 	}
 	return resize(filepath.Join(proc, "sys/net/netfilter/nf_conntrack_max"), entries, shrink)
+}
+
+// RaiseSharedLimits raises the kernel's limits that one pod could otherwise use up for the whole machine. It changes nothing in a
+// container or a network namespace.
+func RaiseSharedLimits() error { return raiseSharedLimits("/proc") }
+
+func raiseSharedLimits(proc string) error {
+	_, err := os.Stat(filepath.Join(proc, "sys/net/ipv4/neigh/default/gc_thresh3")) // only the machine's own network namespace has it
+	if errors.Is(err, fs.ErrNotExist) || inContainer(proc) {
+		return nil
+	}
+	var errs []error
+	for name, want := range map[string]int64{
+		// The kernel counts the watches by user ID, which pods share with the daemons. It also charges them to a pod's memory.
+		"fs/epoll/max_user_watches": math.MaxInt32,
+		// All network namespaces share the neighbour tables. The defaults are 512 and 1,024.
+		"net/ipv4/neigh/default/gc_thresh2": 8192,
+		"net/ipv4/neigh/default/gc_thresh3": 16384,
+		"net/ipv6/neigh/default/gc_thresh2": 8192,
+		"net/ipv6/neigh/default/gc_thresh3": 16384,
+	} {
+		if err := resize(filepath.Join(proc, "sys", name), want, false); !errors.Is(err, fs.ErrNotExist) { // IPv6 may be absent
+			errs = append(errs, err)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func inContainer(proc string) bool {
+	ns, err := os.Readlink(filepath.Join(proc, "self/ns/pid"))
+	return err != nil || ns != initialPIDNamespace
 }
 
 // resize raises the number in a kernel file to want. It lowers the number only if shrink is set.

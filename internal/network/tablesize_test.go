@@ -43,3 +43,33 @@ func TestSizeConntrack(t *testing.T) {
 		}
 	}
 }
+
+func TestRaiseSharedLimits(t *testing.T) {
+	const watches, neighbours = "fs/epoll/max_user_watches", "net/ipv4/neigh/default/gc_thresh3"
+	for name, c := range map[string]struct {
+		pidns        string
+		before, want map[string]string
+	}{
+		"defaults, without IPv6": {initialPIDNamespace,
+			map[string]string{watches: "1000", neighbours: "1024"}, map[string]string{watches: "2147483647", neighbours: "16384"}},
+		"large enough":      {initialPIDNamespace, map[string]string{neighbours: "100000"}, map[string]string{neighbours: "100000"}},
+		"network namespace": {initialPIDNamespace, map[string]string{watches: "1000"}, map[string]string{watches: "1000"}},
+		"container": {"pid:[4026532000]",
+			map[string]string{watches: "1000", neighbours: "1024"}, map[string]string{watches: "1000", neighbours: "1024"}},
+	} {
+		proc := t.TempDir()
+		err := errors.Join(os.MkdirAll(proc+"/self/ns", 0o700), os.Symlink(c.pidns, proc+"/self/ns/pid"))
+		for setting, value := range c.before {
+			file := filepath.Join(proc, "sys", setting)
+			err = errors.Join(err, os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, []byte(value), 0o644))
+		}
+		if err := errors.Join(err, raiseSharedLimits(proc)); err != nil {
+			t.Fatal(err)
+		}
+		for setting, want := range c.want {
+			if got, err := os.ReadFile(filepath.Join(proc, "sys", setting)); string(got) != want {
+				t.Errorf("%s: %s is %q (%v), want %s", name, setting, got, err, want)
+			}
+		}
+	}
+}

@@ -198,6 +198,14 @@ func (h *Handle) SetUpIndex(index int) error {
 	return nil
 }
 
+// DisableARP keeps a link from resolving neighbours, also for IPv6. It deletes the link's neighbours.
+func (h *Handle) DisableARP(index int) error {
+	if err := h.nl.LinkSetARPOff(at(index)); err != nil {
+		return fmt.Errorf("disable ARP on link %d: %w", index, err)
+	}
+	return nil
+}
+
 // SetDown sets a link down. The kernel then removes the routes through it.
 func (h *Handle) SetDown(name string) error {
 	return h.set("set down", name, h.nl.LinkSetDown)

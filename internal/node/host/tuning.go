@@ -17,8 +17,12 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
-// SizeConntrack sets the size of the conntrack table as soon as the kernel has the table. It returns when ctx ends.
-func SizeConntrack(ctx context.Context, setting int64, log *slog.Logger) error {
+// SizeKernel raises the limits that pods share with the machine, and sets the size of the conntrack table as soon as the kernel has
+// the table. setting is that size, or 0 for the default. SizeKernel returns when ctx ends.
+func SizeKernel(ctx context.Context, setting int64, log *slog.Logger) error {
+	if err := network.RaiseSharedLimits(); err != nil {
+		faults.Set(log, "raise the kernel's limits failed", fmt.Errorf("%w: make /proc/sys writable, and restart noded", err))
+	}
 	entries := cmp.Or(setting, network.ConntrackEntries(stats.MemoryTotal()))
 	retry := backoff.Backoff{First: time.Second, Last: time.Minute}
 	err := network.SizeConntrack(entries, setting != 0)
