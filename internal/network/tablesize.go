@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+
+	"github.com/wherry-project/wherry/internal/base/beneath"
 )
 
 // ErrSharedKernel means that the process runs in a container or a network namespace, whose kernel belongs to another machine.
@@ -62,7 +64,7 @@ func raiseSharedLimits(proc string) error {
 		"net/ipv6/neigh/default/gc_thresh2": 8192,
 		"net/ipv6/neigh/default/gc_thresh3": 16384,
 	} {
-		if err := resize(filepath.Join(proc, "sys", name), want, false); !errors.Is(err, fs.ErrNotExist) { // IPv6 may be absent
+		if err := resize(beneath.Path(proc+"/sys", name), want, false); !errors.Is(err, fs.ErrNotExist) { // IPv6 may be absent
 			errs = append(errs, err)
 		}
 	}
