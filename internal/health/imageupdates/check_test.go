@@ -155,6 +155,24 @@ func TestNewSecretGoesToNoFormerNode(t *testing.T) {
 	})
 }
 
+func TestEndedPodOfADeploymentLendsNoTolerations(t *testing.T) {
+	inCluster(t, func(c *testCluster) {
+		c.addLiar()
+		d := deployment("b/web", "app:1")
+		c.complete(d)
+		c.runOnLiar(d)
+		evicted := c.snapshot().Lookup(api.Key{Resource: "pods", Namespace: "b", Name: "web2"}).(*corev1.Pod).DeepCopy()
+		evicted.Name = "earlier"
+		evicted.Status.Phase = corev1.PodFailed
+		evicted.Spec.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
+		c.put(evicted)
+		w := workloadAt(c.snapshot(), api.Key{Resource: deployments, Namespace: "b", Name: "web"})
+		if needs, _ := w.needs(); len(needs.Tolerations) > 0 {
+			t.Errorf("the workload tolerates %v", needs.Tolerations)
+		}
+	})
+}
+
 func TestReaderGetsOnlyStoredResults(t *testing.T) {
 	inCluster(t, func(c *testCluster) {
 		c.push("app:1", "app:2")

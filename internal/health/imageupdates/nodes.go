@@ -10,6 +10,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -65,7 +66,10 @@ func (w *workload) needs() (needs placement.Needs, topologies [][]corev1.Topolog
 	// tolerations do not reveal newer secrets to its node.
 	pods := w.pods()
 	creds := w.credentials()
-	isCurrent := func(pod *corev1.Pod) bool { return pod.DeletionTimestamp == nil && creds.areKnownTo(pod) }
+	isCurrent := func(pod *corev1.Pod) bool {
+		ranLast := w.key.Resource == cronJobs && pod.DeletionTimestamp == nil // a CronJob usually has only ended pods
+		return (podstate.Active(pod) || ranLast) && creds.areKnownTo(pod)
+	}
 	if i := slices.IndexFunc(pods, isCurrent); i >= 0 {
 		needs.Tolerations = slices.Concat(needs.Tolerations, pods[i].Spec.Tolerations)
 	}
