@@ -28,14 +28,14 @@ type policy struct {
 	sent []byte
 	// fits reports whether the namespace had room for the policy when it was sent.
 	fits bool
-	// hasPeers is false if the policy has too many selectors, so that its peers are not resolved.
-	hasPeers bool
+	// resolvesPeers is false if the policy has too many selectors.
+	resolvesPeers bool
 	// namedPorts counts the named ports of the ingress rules. If there are any, pods counts the selected pods on the node.
 	namedPorts, pods int
 }
 
 func newPolicy(r *api.Record, object *networkingv1.NetworkPolicy) *policy {
-	p := &policy{revision: r.Revision, object: object, hasPeers: selectors(object) <= maxSelectors}
+	p := &policy{revision: r.Revision, object: object, resolvesPeers: selectors(object) <= maxSelectors}
 	for _, rule := range object.Spec.Ingress {
 		for _, port := range rule.Ports {
 			if byName(port) {
@@ -69,7 +69,9 @@ func (t *tracker) updatePolicies(snap *store.Snapshot, events []store.Event, d *
 		p := t.policies[key]
 		onNode := p.namedPorts * p.pods * namedPortBytes
 		fits := used[key.Namespace]+onNode <= maxNamespaceBytes
-		changesPeers := func(e store.Event) bool { return fits && p.hasPeers && isPeer(e) && concernsPolicy(snap, p.object, e) }
+		changesPeers := func(e store.Event) bool {
+			return fits && p.resolvesPeers && isPeer(e) && concernsPolicy(snap, p.object, e)
+		}
 		if p.sent == nil || p.fits != fits || slices.ContainsFunc(events, changesPeers) {
 			p.fits = fits
 			p.send(key, p.resolve(snap), d)

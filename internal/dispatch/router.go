@@ -18,7 +18,7 @@ import (
 // The limits of the batches that wait for one session, and of their memory. A session that is further behind starts over.
 const (
 	maxBatches    = 4096
-	maxInboxBytes = 32 << 20
+	maxInboxBytes = 64 << 20
 )
 
 // router watches the store for all sessions, and wakes only the sessions that an event may concern. With

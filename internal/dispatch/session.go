@@ -21,6 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/guard"
 	"github.com/wherry-project/wherry/internal/base/level"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -249,11 +250,15 @@ func (se *session) send(ctx context.Context) error {
 }
 
 // sendAssignment sends the node's assignment in full, then its changes. If the watch expires, it
-// starts over.
+// starts over, at most once a second: a flood of large writes can make every watch expire.
 func (se *session) sendAssignment(ctx context.Context) error {
 	for {
+		began := time.Now()
 		if err := se.follow(ctx); !errors.Is(err, apierr.ErrExpired) {
 			return err
+		}
+		if !wake.Sleep(ctx, time.Second-time.Since(began)) {
+			return ctx.Err()
 		}
 	}
 }
