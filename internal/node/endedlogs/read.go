@@ -39,7 +39,7 @@ func (s *Store) List(
 	var pods []*wherryv1.EndedPod
 	seen := map[string]bool{} // a pod may be deleted meanwhile
 	bytes := 0
-	more := false
+	var omitted *wherryv1.EndedPod // the newest pod that does not fit
 	for _, dir := range s.dirs(r.GetNamespaceUid(), "", undeleted) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -56,17 +56,20 @@ func (s *Store) List(
 		if len(pod.GetContainers()) == 0 {
 			continue
 		}
+		if omitted != nil && endedpods.NewestFirst(omitted, pod) <= 0 { // a smaller pod must not leave a gap in the list
+			continue
+		}
 		pods = append(pods, pod)
 		bytes += proto.Size(pod)
 		slices.SortStableFunc(pods, endedpods.NewestFirst)
 		for len(pods) > endedpods.MaxPerNode || bytes > maxListBytes {
 			oldest := len(pods) - 1
-			bytes -= proto.Size(pods[oldest])
+			omitted = pods[oldest]
+			bytes -= proto.Size(omitted)
 			pods = pods[:oldest]
-			more = true
 		}
 	}
-	return &internalv1.NodeListEndedPodsResponse{Pods: pods, More: more}, nil
+	return &internalv1.NodeListEndedPodsResponse{Pods: pods, More: omitted != nil}, nil
 }
 
 // dirs returns undeleted and s.leaving, and then the store's directories of a namespace with the newest first. uid selects a
