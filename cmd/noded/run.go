@@ -144,7 +144,7 @@ func run(ctx context.Context, c nodeconfig.Config) (err error) {
 		{Name: "backups", Run: jobs.Run, Grace: 15 * time.Second},
 		daemon.Ready("backup calls", n.Service.Backups.Run),
 		httpsPort(c, id, n, parts, inside, log),
-		daemon.Ready("conntrack", func(ctx context.Context) error { return host.SizeKernel(ctx, c.ConntrackMax, log) }),
+		daemon.Ready("kernel limits", func(ctx context.Context) error { return host.SizeKernel(ctx, c.ConntrackMax, log) }),
 		daemon.Ready("certificate", renewer.Run),
 	}
 	if c.JournalLogs {

@@ -75,18 +75,21 @@ func (s *server) spawn(caller *os.File, req *shim.Request) error {
 		<-s.detached
 		return err
 	}
-	go func() { // ends with the container at the latest
-		var streams sync.WaitGroup
-		for _, f := range []*os.File{run.stdout, run.stderr} {
-			streams.Go(func() {
-				defer f.Close()
-				_, _ = io.Copy(io.Discard, f)
-			})
-		}
-		streams.Wait()
-		<-s.detached
-	}()
+	go s.discardOutput(run.stdout, run.stderr) // ends with the container at the latest
 	return nil
+}
+
+// discardOutput reads the streams of a detached program to their end, and then makes room for another such program.
+func (s *server) discardOutput(streams ...*os.File) {
+	var reading sync.WaitGroup
+	for _, f := range streams {
+		reading.Go(func() {
+			defer f.Close()
+			_, _ = io.Copy(io.Discard, f)
+		})
+	}
+	reading.Wait()
+	<-s.detached
 }
 
 // maxStartingExecs limits the execs of a pod that are being started. Each has a podrun outside the pod's limits, and a container can

@@ -42,6 +42,10 @@ func TestDetachedProgramsAreLimited(t *testing.T) {
 	if _, err := s.do(nil, &shim.Request{Op: shim.OpSpawn}); err == nil || !strings.Contains(err.Error(), "detached programs") {
 		t.Errorf("got %v, want an error about detached programs", err)
 	}
+	s.discardOutput(connection(t, true))
+	if len(s.detached) > 0 {
+		t.Error("a program whose output has ended still counts")
+	}
 }
 
 // connection returns the shim's end of a connection to a caller.

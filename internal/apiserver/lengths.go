@@ -80,6 +80,9 @@ func checkLengths(r *admission.Request) error {
 	if err := cmp.Or(checkMetadataLengths(r), checkOwnerLengths(r)); err != nil {
 		return err
 	}
+	if r.Subresource == "status" {
+		return nil
+	}
 	switch r.Object.(type) {
 	case *networkingv1.NetworkPolicy, *policyv1.PodDisruptionBudget, *storagev1.CSIStorageCapacity:
 		return checkSelectorLengths(r)
@@ -91,7 +94,7 @@ func checkLengths(r *admission.Request) error {
 	_, isPod := r.Object.(*corev1.Pod)
 	_, isService := r.Object.(*corev1.Service)
 	limited := isPod || isService || podspec.TemplateOf(r.Object) != nil
-	if !limited || r.Subresource == "status" {
+	if !limited {
 		return nil
 	}
 	return checkListLengths(r)
@@ -178,10 +181,11 @@ func checkListLengths(r *admission.Request) error {
 
 // portsWithAffinity returns 0 for everything but a Service with session affinity. obj may be nil.
 func portsWithAffinity(obj api.Object) int {
-	if svc, ok := obj.(*corev1.Service); ok && svc.Spec.SessionAffinity == corev1.ServiceAffinityClientIP {
-		return len(svc.Spec.Ports)
+	svc, ok := obj.(*corev1.Service)
+	if !ok || svc.Spec.SessionAffinity != corev1.ServiceAffinityClientIP {
+		return 0
 	}
-	return 0
+	return len(svc.Spec.Ports)
 }
 
 func placementEntries(entries map[string]int) (total int) {

@@ -172,7 +172,8 @@ func TestSpoof(t *testing.T) {
 	}
 }
 
-// TestPodResolvesNoNeighbours sends to an address on the pod's link. A program needs no route for that if it sets MSG_DONTROUTE.
+// TestPodResolvesNoNeighbours sends to an address on the pod's link. The kernel then creates a neighbour that it can reclaim at once,
+// and that /proc/net/arp leaves out.
 func TestPodResolvesNoNeighbours(t *testing.T) {
 	l := newLab(t)
 	n := l.node(l.host("h1", "10.0.0.1/24"))

@@ -18,22 +18,22 @@ import (
 )
 
 // SizeKernel raises the limits that pods share with the machine, and sets the size of the conntrack table as soon as the kernel has
-// the table. setting is that size, or 0 for the default. SizeKernel returns when ctx ends.
-func SizeKernel(ctx context.Context, setting int64, log *slog.Logger) error {
+// the table. conntrackMax is that size, or 0 for the default. SizeKernel returns when ctx ends.
+func SizeKernel(ctx context.Context, conntrackMax int64, log *slog.Logger) error {
 	if err := network.RaiseSharedLimits(); err != nil {
 		faults.Set(log, "raise the kernel's limits failed", fmt.Errorf("%w: make /proc/sys writable, and restart noded", err))
 	}
-	entries := cmp.Or(setting, network.ConntrackEntries(stats.MemoryTotal()))
+	entries := cmp.Or(conntrackMax, network.ConntrackEntries(stats.MemoryTotal()))
 	retry := backoff.Backoff{First: time.Second, Last: time.Minute}
-	err := network.SizeConntrack(entries, setting != 0)
+	err := network.SizeConntrack(entries, conntrackMax != 0)
 	for errors.Is(err, fs.ErrNotExist) {
 		if retry.Wait(ctx) != nil {
 			return nil //nolint:nilerr // the end of ctx is no failure
 		}
-		err = network.SizeConntrack(entries, setting != 0)
+		err = network.SizeConntrack(entries, conntrackMax != 0)
 	}
 	// On a shared kernel the table belongs to the host, which is worth a warning only if the user has asked for a size.
-	expected := setting == 0 && errors.Is(err, network.ErrSharedKernel)
+	expected := conntrackMax == 0 && errors.Is(err, network.ErrSharedKernel)
 	if err != nil && !expected {
 		faults.Set(log, "size the conntrack table failed", fmt.Errorf("%w: correct conntrack-max in noded.yaml, and restart noded", err))
 	}

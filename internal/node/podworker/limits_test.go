@@ -236,7 +236,7 @@ func TestExpandedSubPathsCountAsArguments(t *testing.T) {
 	}
 }
 
-// An error can quote megabytes of an image or of a registry's answer, and a pod can have thousands of containers.
+// An error can quote megabytes of an image or of a registry's answer, and a pod can have hundreds of containers.
 func TestContainersDoNotMultiplyAnError(t *testing.T) {
 	long := errors.New(strings.Repeat("x", 1<<20))
 	inBubble(t, func(b *bed) {

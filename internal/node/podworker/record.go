@@ -98,7 +98,7 @@ func worse(p *problem, reason, message string, first, last time.Duration) *probl
 }
 
 // shortCopy returns the part of an error's text that a container may hold. An error can quote megabytes of an image or of a
-// registry's answer, and a pod can have thousands of containers.
+// registry's answer, and a pod can have hundreds of containers.
 func shortCopy(text string) string {
 	const limit = 4 << 10
 	return strings.Clone(cut(text, limit))

@@ -129,8 +129,8 @@ func TestHostsDoNotMultiplyTheFaultsOfCertificates(t *testing.T) {
 	}
 	list := []*ingress{parse(c.ingress("a/many", parts...), nil, false)}
 	b := c.compiler.newBuild(inputs{objects: c, model: &gateways.Model{}, ingresses: list}, maxSize)
-	b.fill(nil)
-	b.certificates.offerAll(list[0]) // fill has used a copy of the set
+	b.fill(nil) // assigns the hosts, but collects its own faults in a copy of the set
+	b.certificates.offerAll(list[0])
 	if got := len(b.certificates.faults); got != maxFaults {
 		t.Errorf("%d faults, want %d", got, maxFaults)
 	}

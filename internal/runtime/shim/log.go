@@ -327,7 +327,7 @@ func (l *Lines) Append(out []byte, at time.Time) []byte {
 		out = out[i+1:]
 	}
 	lines := l.buf
-	if cap(l.buf) > 2*MaxLine {
+	if cap(l.buf) > 4*MaxLine {
 		l.buf = nil // short lines grow fiftyfold with their timestamps, and the next call may never come
 	}
 	return lines
