@@ -24,7 +24,8 @@ func TestReference(t *testing.T) {
 	})
 	slices.SortFunc(files, func(a, b protoreflect.FileDescriptor) int { return strings.Compare(a.Path(), b.Path()) })
 	var p page
-	p.WriteString("# gRPC services\n\nThese are the services and messages of the package `wherry.v1`. " +
+	p.WriteString("# Calls and messages of the gRPC API\n\n" +
+		"These are the services and messages of the package `wherry.v1`. " +
 		"[The gRPC API](grpc-api.md) shows how to call them. A client may repeat a method that has no side effects.\n")
 	for _, f := range files {
 		for i := range f.Services().Len() {
