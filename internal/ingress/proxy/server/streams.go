@@ -55,8 +55,66 @@ func (s *streams) release(client netip.Prefix) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.total--
-	s.clients[client]--
-	if s.clients[client] == 0 {
-		delete(s.clients, client)
+	decrement(s.clients, client)
+}
+
+// Above busyNamespace, a client gets at most fairStreams to a namespace's routes. maxNamespace is below busyStreams, so that one
+// namespace whose backends never answer makes no socket busy.
+const (
+	busyNamespace = 1024
+	maxNamespace  = 1792
+)
+
+// NamespaceStreams bounds the open HTTP/2 requests to each namespace's routes. The limits by client do not suffice, because a tenant's
+// pods have many addresses. The zero value is ready to use.
+type NamespaceStreams struct {
+	mu      sync.Mutex
+	totals  map[string]int
+	clients map[namespaceClient]int
+}
+
+type namespaceClient struct {
+	namespace string
+	client    netip.Prefix
+}
+
+// Acquire reports whether a request may go on. If so, the caller must call Release when the request has ended.
+func (n *NamespaceStreams) Acquire(namespace string, r *http.Request) bool {
+	if r.ProtoMajor != 2 {
+		return true
+	}
+	key := namespaceClient{namespace, clientOf(r)}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	total := n.totals[namespace]
+	if total >= maxNamespace || total >= busyNamespace && n.clients[key] >= fairStreams {
+		return false
+	}
+	if n.totals == nil {
+		n.totals = map[string]int{}
+		n.clients = map[namespaceClient]int{}
+	}
+	n.totals[namespace]++
+	n.clients[key]++
+	return true
+}
+
+// Release undoes Acquire.
+func (n *NamespaceStreams) Release(namespace string, r *http.Request) {
+	if r.ProtoMajor != 2 {
+		return
+	}
+	key := namespaceClient{namespace, clientOf(r)}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	decrement(n.totals, namespace)
+	decrement(n.clients, key)
+}
+
+// decrement deletes a count that reaches zero.
+func decrement[K comparable](counts map[K]int, key K) {
+	counts[key]--
+	if counts[key] == 0 {
+		delete(counts, key)
 	}
 }
