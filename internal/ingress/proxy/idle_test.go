@@ -3,12 +3,9 @@ package proxy
 import (
 	"context"
 	"crypto/tls"
-	"fmt"
 	"net"
 	"net/http"
-	"net/http/httptest"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -97,48 +94,5 @@ func TestRequestSurvivesEvictedConnection(t *testing.T) {
 			equal(t, step.name+": requests at the endpoint", received.Swap(0), 1)
 		}
 		equal(t, "counted retries", b.retries.Load(), 0)
-	})
-}
-
-func TestSilentBackendTakesFewStreams(t *testing.T) {
-	withFakeClock(t, func(t *testing.T, b *bed) {
-		answer := make(chan struct{})
-		var open atomic.Int32
-		silent := b.serveOn(b.net.listen(t), func(http.ResponseWriter, *http.Request) {
-			open.Add(1)
-			<-answer
-		})
-		route := func(namespace, endpoint string) *routing.Route {
-			r := &routing.Route{Path: "/" + namespace, Match: routing.Prefix, Target: b.backend(namespace, endpoint)}
-			r.Source.Namespace = namespace
-			return r
-		}
-		b.apply(route("eve", silent.Addr), route("shop", b.serveOn(b.net.listen(t), echo("shop")).Addr))
-		get := func(client int, path string) int {
-			r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://a.test"+path, nil)
-			r.ProtoMajor = 2
-			r.RemoteAddr = fmt.Sprintf("10.244.0.%d:1", client)
-			w := httptest.NewRecorder()
-			b.ServeHTTP(w, r)
-			return w.Code
-		}
-		var requests sync.WaitGroup
-		flood := func(client, count int) {
-			for range count {
-				requests.Go(func() { get(client, "/eve") })
-				synctest.Wait()
-			}
-		}
-		flood(1, 1100)
-		equal(t, "open requests of one client", open.Load(), 1024)
-		for client := 2; client < 60; client++ {
-			flood(client, 17)
-		}
-		equal(t, "open requests of many clients", open.Load(), 1792)
-		equal(t, "status for the full namespace", get(100, "/eve"), http.StatusServiceUnavailable)
-		equal(t, "status for another namespace", get(1, "/shop"), http.StatusOK)
-		close(answer)
-		requests.Wait()
-		equal(t, "status afterwards", get(1, "/eve"), http.StatusOK)
 	})
 }

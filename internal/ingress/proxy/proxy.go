@@ -5,7 +5,6 @@ package proxy
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"io"
 	"log"
 	"log/slog"
@@ -47,7 +46,6 @@ type Proxy struct {
 	errorLog  *log.Logger // for ReverseProxy
 	key       []byte
 	server    server.Server
-	streams   server.NamespaceStreams
 	accessLog accessLog
 	passwords *htpasswd.Checker
 	auth      transports[authPoolKey]
@@ -160,16 +158,7 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, overTLS bool, sock
 	x := newExchange(p, w, r)
 	defer x.record() // also if ReverseProxy aborts the response by a panic
 	x.req.identifyClient(x.sel.table.trusted, overTLS)
-	if !x.findRoute(socket) {
-		return
-	}
-	namespace := x.sel.route.Source.Namespace
-	if !p.streams.Acquire(namespace, r) {
-		x.res.refuse(http.StatusServiceUnavailable, errors.New("the namespace has too many open requests"))
-		return
-	}
-	defer p.streams.Release(namespace, r)
-	if x.admit() {
+	if x.findRoute(socket) && x.admit() {
 		x.forwarder.forward()
 	}
 }

@@ -53,8 +53,7 @@ type Server struct {
 	guard              heapGuard
 	draining           atomic.Bool
 	handlers           atomic.Int64 // that are running
-	streams            streams      // of the Ports
-	allStreams         atomic.Int64
+	streams            streams
 	unfinished         unfinished
 	turns              keyed.Slots[string] // of BackendConns, by namespace
 	pool               connlimit.Pool
@@ -139,7 +138,7 @@ func (s *Server) startSockets(ctx context.Context, logger *slog.Logger) {
 	defer s.mu.Unlock()
 	s.start = func(k *Socket) {
 		ctx, abort := context.WithCancel(ctx)
-		k.startLocked(ctx, newHTTPServer(ctx, logger, s.limitBy(&k.streams, k.handler)), abort)
+		k.startLocked(ctx, newHTTPServer(ctx, logger, s.limit(k.handler)), abort)
 	}
 	for k := range s.sockets {
 		s.start(k)
@@ -181,21 +180,17 @@ func newHTTPServer(ctx context.Context, logger *slog.Logger, handler http.Handle
 	}
 }
 
-func (s *Server) limit(next http.Handler) http.Handler { return s.limitBy(&s.streams, next) }
-
-func (s *Server) limitBy(streams *streams, next http.Handler) http.Handler {
+func (s *Server) limit(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.handlers.Add(1)
 		defer s.handlers.Add(-1)
 		if r.ProtoMajor == 2 {
-			client := clientOf(r)
-			if !streams.acquire(client, maxAllStreams-int(s.allStreams.Load())) {
+			owner := streamOwner{clientOf(r), r.Context().Value(connKey{}).(*conn)}
+			if !s.streams.acquire(owner) {
 				http.Error(w, "too many open requests", http.StatusServiceUnavailable)
 				return
 			}
-			defer streams.release(client)
-			s.allStreams.Add(1)
-			defer s.allStreams.Add(-1)
+			defer s.streams.release(owner)
 		}
 		next.ServeHTTP(w, r)
 	})

@@ -1,10 +1,8 @@
 package server
 
 import (
+	"fmt"
 	"net/http"
-	"net/http/httptest"
-	"net/netip"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -37,60 +35,68 @@ func TestAnnouncedTrailersAreLimited(t *testing.T) {
 	}
 }
 
+// fakeConn has open requests.
+type fakeConn struct {
+	owner   streamOwner
+	open    int
+	evicted bool
+}
+
+func (c *fakeConn) evict() { c.evicted = true }
+
+// openStreams opens a connection of a client, and returns it with as many of count requests as were admitted.
+func openStreams(s *streams, peer string, count int) *fakeConn {
+	c := &fakeConn{}
+	c.owner = streamOwner{clientOf(&http.Request{RemoteAddr: peer}), c}
+	for c.open < count && s.acquire(c.owner) {
+		c.open++
+	}
+	return c
+}
+
 func TestOneClientCannotTakeAllStreams(t *testing.T) {
-	var s Server
-	// open nests requests until one is refused. It calls then while they are open.
-	open := func(peer string, then func()) (n int) {
-		r := &http.Request{ProtoMajor: 2, RemoteAddr: peer}
-		var handler http.Handler
-		handler = s.limit(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
-			n++
-			if n > 2*maxStreams {
-				return
-			}
-			w := httptest.NewRecorder()
-			handler.ServeHTTP(w, r)
-			if w.Code == http.StatusServiceUnavailable {
-				then()
-			}
-		}))
-		handler.ServeHTTP(httptest.NewRecorder(), r)
-		return n
-	}
-	var neighbour, other int
-	greedy := open("[2001:db8::1]:1", func() {
-		neighbour, other = open("[2001:db8::2]:1", func() {}), open("192.0.2.1:1", func() {})
-	})
-	if greedy != busyStreams || neighbour != 0 || other != fairStreams || s.streams.total+len(s.streams.clients) != 0 {
-		t.Errorf("got %d, %d and %d streams, and %d remain", greedy, neighbour, other, s.streams.total)
+	var s streams
+	greedy := openStreams(&s, "[2001:db8::1]:1", maxAllStreams)
+	neighbour := openStreams(&s, "[2001:db8::2]:1", 1)
+	other := openStreams(&s, "192.0.2.1:1", 128)
+	if greedy.open != maxClientStreams || neighbour.open != 0 || other.open != 128 || greedy.evicted {
+		t.Errorf("got %d, %d and %d streams; evicted: %v", greedy.open, neighbour.open, other.open, greedy.evicted)
 	}
 }
 
-func TestSocketsLeaveStreamsToOthers(t *testing.T) {
-	var got []int
-	free := maxAllStreams
-	for range 3 {
-		var s streams
-		for s.acquire(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, byte(s.total >> 8), byte(s.total)}), 32), free) {
-			free--
-		}
-		got = append(got, s.total)
+func TestRequestsThatNeverEndLockNobodyOut(t *testing.T) {
+	var s streams
+	const each = 16
+	conns := []*fakeConn{openStreams(&s, "10.244.9.9:1", 3*each), openStreams(&s, "10.244.9.9:2", each)}
+	for i := 0; s.total < maxStreams; i++ {
+		conns = append(conns, openStreams(&s, fmt.Sprintf("10.244.0.%d:1", i), each))
 	}
-	if want := []int{4096, 2048, 1024}; !slices.Equal(got, want) {
-		t.Errorf("three sockets got %v streams, want %v", got, want)
+	if largest := openStreams(&s, "10.244.9.9:3", 1); largest.open > 0 {
+		t.Error("the client with the most requests gets another")
+	}
+	newcomer := openStreams(&s, "192.0.2.1:1", 3*each)
+	if newcomer.open != 3*each {
+		t.Errorf("a new client gets %d requests, want %d", newcomer.open, 3*each)
+	}
+	for i, c := range append(conns, newcomer) {
+		if c.evicted != (i == 0) {
+			t.Errorf("connection %d is evicted: %v; want only the first", i, c.evicted)
+		}
+		for range c.open {
+			s.release(c.owner)
+		}
+	}
+	if s.all != 0 || s.total != 0 || len(s.clients)+len(s.conns) > 0 {
+		t.Errorf("%d and %d requests of %d clients remain", s.all, s.total, len(s.clients))
 	}
 }
 
-func TestOneClientAtManySocketsLocksNobodyOut(t *testing.T) {
-	sockets := make([]streams, 32)
-	free := maxAllStreams
-	for i := range sockets {
-		for sockets[i].acquire(netip.MustParsePrefix("192.0.2.1/32"), free) {
-			free--
-		}
-		if !sockets[0].acquire(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), 32), free) {
-			t.Fatalf("after one client has filled %d sockets, another client gets no stream", i+1)
-		}
-		free--
+func TestRequestsOfEvictedConnectionsAreLimited(t *testing.T) {
+	var s streams
+	for i := range 2 * maxAllStreams {
+		openStreams(&s, fmt.Sprintf("10.0.%d.%d:1", i/256, i%256), 1)
+	}
+	if s.all != maxAllStreams {
+		t.Errorf("%d requests are open, want %d", s.all, maxAllStreams)
 	}
 }

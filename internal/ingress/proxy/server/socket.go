@@ -35,7 +35,6 @@ type Socket struct {
 	listener net.Listener
 	handler  http.Handler
 	admit    Admit
-	streams  streams
 	open     atomic.Int64 // connections
 	removed  atomic.Bool
 	http     *http.Server // nil until the server runs; guarded by server.mu

@@ -6,23 +6,27 @@ import (
 	"sync"
 )
 
-// Above busyStreams, a client gets at most fairStreams. Above maxStreams, no client gets a stream. These apply
-// to each Socket, and to all Ports together. maxAllStreams applies to the server.
+// The limits of open HTTP/2 requests.
 const (
-	busyStreams   = 2048
-	fairStreams   = 16
-	maxStreams    = 4096
-	maxAllStreams = 8192
-	// reservedStreams of the server are left to clients below fairStreams. They exceed busyStreams, or one client could close a busy
-	// socket to all others by filling further sockets.
-	reservedStreams = 3072
+	maxClientStreams = 2048
+	maxStreams       = 4096
+	maxAllStreams    = 8192 // includes the requests of evicted connections, which take a moment to end
 )
 
-// streams bounds the open HTTP/2 requests. The limit of connections bounds those of HTTP/1.
+// streams bounds the open HTTP/2 requests. The limit of connections bounds those of HTTP/1, by the same rule: at the limit, the client
+// with the most loses a connection. Refusing the newcomer instead would let requests that never end lock everybody out.
 type streams struct {
 	mu      sync.Mutex
-	total   int
+	all     int
+	total   int // without evicted connections, like the maps
 	clients map[netip.Prefix]int
+	conns   map[streamOwner]int
+}
+
+// streamOwner is a connection and its client.
+type streamOwner struct {
+	client netip.Prefix
+	conn   interface{ evict() }
 }
 
 // clientOf returns the IPv4 address or the IPv6 /64 of a request's peer.
@@ -32,89 +36,68 @@ func clientOf(r *http.Request) netip.Prefix {
 	return netip.PrefixFrom(ip, min(ip.BitLen(), 64)).Masked()
 }
 
-// acquire takes no more streams than the server has free, so that other sockets always find some.
-func (s *streams) acquire(client netip.Prefix, free int) bool {
+// acquire reports whether a request may be served. If so, the caller must call release.
+func (s *streams) acquire(owner streamOwner) bool {
+	victim, ok := s.admit(owner)
+	if victim.conn != nil {
+		victim.conn.evict()
+	}
+	return ok
+}
+
+// admit counts a request if there is room. It returns the connection that must be evicted for that, if any.
+func (s *streams) admit(owner streamOwner) (victim streamOwner, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.total >= min(maxStreams, free) {
-		return false
+	if s.all >= maxAllStreams || s.clients[owner.client] >= maxClientStreams {
+		return streamOwner{}, false
 	}
-	busy := s.total >= min(busyStreams, free-reservedStreams)
-	if busy && s.clients[client] >= fairStreams { // one client must not take the streams that remain
-		return false
+	if s.total >= maxStreams {
+		victim = s.largestLocked()
+		if s.clients[victim.client] <= s.clients[owner.client] {
+			return streamOwner{}, false
+		}
+		s.addLocked(victim, -s.conns[victim])
 	}
-	if s.clients == nil {
+	s.all++
+	s.addLocked(owner, 1)
+	return victim, true
+}
+
+// largestLocked returns the busiest connection of the client with the most requests.
+func (s *streams) largestLocked() (largest streamOwner) {
+	var ofClient, ofConn int
+	for owner, n := range s.conns {
+		if total := s.clients[owner.client]; total > ofClient || total == ofClient && n > ofConn {
+			largest = owner
+			ofClient = total
+			ofConn = n
+		}
+	}
+	return largest
+}
+
+func (s *streams) release(owner streamOwner) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.all--
+	if s.conns[owner] > 0 { // otherwise the connection was evicted
+		s.addLocked(owner, -1)
+	}
+}
+
+func (s *streams) addLocked(owner streamOwner, n int) {
+	if s.conns == nil {
 		s.clients = map[netip.Prefix]int{}
+		s.conns = map[streamOwner]int{}
 	}
-	s.total++
-	s.clients[client]++
-	return true
-}
-
-func (s *streams) release(client netip.Prefix) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.total--
-	decrement(s.clients, client)
-}
-
-// Above busyNamespace, a client gets at most fairStreams to a namespace's routes. maxNamespace is below busyStreams, so that one
-// namespace whose backends never answer makes no socket busy.
-const (
-	busyNamespace = 1024
-	maxNamespace  = 1792
-)
-
-// NamespaceStreams bounds the open HTTP/2 requests to each namespace's routes. The limits by client do not suffice, because a tenant's
-// pods have many addresses. The zero value is ready to use.
-type NamespaceStreams struct {
-	mu      sync.Mutex
-	totals  map[string]int
-	clients map[namespaceClient]int
-}
-
-type namespaceClient struct {
-	namespace string
-	client    netip.Prefix
-}
-
-// Acquire reports whether a request may go on. If so, the caller must call Release when the request has ended.
-func (n *NamespaceStreams) Acquire(namespace string, r *http.Request) bool {
-	if r.ProtoMajor != 2 {
-		return true
+	s.total += n
+	s.clients[owner.client] += n
+	s.conns[owner] += n
+	if s.clients[owner.client] == 0 {
+		delete(s.clients, owner.client)
 	}
-	key := namespaceClient{namespace, clientOf(r)}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	total := n.totals[namespace]
-	if total >= maxNamespace || total >= busyNamespace && n.clients[key] >= fairStreams {
-		return false
-	}
-	if n.totals == nil {
-		n.totals = map[string]int{}
-		n.clients = map[namespaceClient]int{}
-	}
-	n.totals[namespace]++
-	n.clients[key]++
-	return true
-}
-
-// Release undoes Acquire.
-func (n *NamespaceStreams) Release(namespace string, r *http.Request) {
-	if r.ProtoMajor != 2 {
-		return
-	}
-	key := namespaceClient{namespace, clientOf(r)}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	decrement(n.totals, namespace)
-	decrement(n.clients, key)
-}
-
-// decrement deletes a count that reaches zero.
-func decrement[K comparable](counts map[K]int, key K) {
-	counts[key]--
-	if counts[key] == 0 {
-		delete(counts, key)
+	if s.conns[owner] == 0 {
+		delete(s.conns, owner)
 	}
 }
