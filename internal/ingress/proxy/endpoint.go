@@ -256,7 +256,7 @@ func (p *Proxy) connect(
 	defer cancel()
 	conn, err := dial(ctx, to.address, to.external)
 	if lease, ok := ctx.Value(connLeaseKey{}).(*connLease); ok && err == nil {
-		conn = &pooledConn{Conn: conn, slots: p.idleSlots, namespace: lease.namespace}
+		conn = p.http2.add(conn, lease.namespace)
 	}
 	if err != nil || !isTLS(protocol) {
 		return conn, err

@@ -8,6 +8,7 @@ import (
 	"net/http/httptrace"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/wherry-project/wherry/internal/ingress/proxy/quota"
 	"github.com/wherry-project/wherry/internal/routing"
@@ -17,15 +18,42 @@ import (
 // opens a connection for each request if the endpoint allows no further streams.
 const maxIdleHTTP2 = 256
 
+// writeTimeout limits each write to an HTTP/2 endpoint. While a write is blocked, the connection's other requests cannot end, even if
+// they are cancelled. An endpoint has flow control, so it has no reason to stop reading.
+const writeTimeout = 10 * time.Second
+
 // errEvicted means that a request was not sent, because the transport chose a pooledConn that had closed for lack of a slot.
 // The transport has then dropped that connection.
 var errEvicted = errors.New("the idle connection was evicted")
 
+// http2Pool has the open HTTP/2 connections to all endpoints.
+type http2Pool struct {
+	slots *quota.Quota // for idle connections
+	conns sync.Map     // the keys are *pooledConn
+}
+
+func (p *http2Pool) add(conn net.Conn, namespace string) *pooledConn {
+	c := &pooledConn{Conn: conn, pool: p, namespace: namespace}
+	p.conns.Store(c, nil)
+	return c
+}
+
+// closeWriting closes the connections that are in the middle of a write. It is the last resort against an endpoint that reads just
+// fast enough for writeTimeout.
+func (p *http2Pool) closeWriting() {
+	for key := range p.conns.Range {
+		if c := key.(*pooledConn); c.writing.Load() {
+			_ = c.Close() // the write fails, and ends the connection's requests
+		}
+	}
+}
+
 // pooledConn is the socket of an HTTP/2 connection. When it first becomes idle, it takes a slot for the rest of its life, or closes.
 type pooledConn struct {
 	net.Conn
-	slots     *quota.Quota
+	pool      *http2Pool
 	namespace string
+	writing   atomic.Bool
 
 	mu      sync.Mutex
 	holders int
@@ -52,7 +80,7 @@ func (c *pooledConn) release() {
 	if c.holders > 0 || c.hasSlot || c.closed {
 		return
 	}
-	c.hasSlot = c.slots.Acquire(c.namespace, 1)
+	c.hasSlot = c.pool.slots.Acquire(c.namespace, 1)
 	if !c.hasSlot {
 		c.closed = true
 		c.evicted.Store(true)
@@ -63,6 +91,9 @@ func (c *pooledConn) release() {
 // Write implements io.Writer. If the preface cannot be written, the transport also fails the requests of concurrent dials with
 // this error, without calling GotConn.
 func (c *pooledConn) Write(p []byte) (int, error) {
+	c.writing.Store(true)
+	defer c.writing.Store(false)
+	_ = c.SetWriteDeadline(time.Now().Add(writeTimeout)) // it fails only if Write does
 	n, err := c.Conn.Write(p)
 	if err != nil && c.evicted.Load() {
 		return n, errEvicted
@@ -75,10 +106,11 @@ func (c *pooledConn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.hasSlot {
-		c.slots.Release(c.namespace, 1)
+		c.pool.slots.Release(c.namespace, 1)
 	}
 	c.hasSlot = false
 	c.closed = true
+	c.pool.conns.Delete(c)
 	return c.Conn.Close()
 }
 

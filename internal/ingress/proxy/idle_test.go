@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/ingress/proxy/quota"
+	"github.com/wherry-project/wherry/internal/ingress/proxy/server"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -66,7 +67,7 @@ func (c lateErrorConn) Read(p []byte) (int, error) {
 
 func TestRequestSurvivesEvictedConnection(t *testing.T) {
 	withFakeClock(t, func(t *testing.T, b *bed) {
-		b.idleSlots = quota.New(0)
+		b.http2.slots = quota.New(0)
 		b.dial = func(ctx context.Context, to string, _ bool) (net.Conn, error) {
 			conn, err := b.net.dial(ctx, to)
 			return lateErrorConn{conn}, err
@@ -95,4 +96,43 @@ func TestRequestSurvivesEvictedConnection(t *testing.T) {
 		}
 		equal(t, "counted retries", b.retries.Load(), 0)
 	})
+}
+
+func TestEndpointThatStopsReadingLosesItsConnection(t *testing.T) {
+	for name, tt := range map[string]struct {
+		pressure func(*server.Server)
+		want     time.Duration
+	}{
+		"by the timeout":      {func(*server.Server) {}, writeTimeout},
+		"for lack of memory":  {func(s *server.Server) { s.FreeMemory() }, 0},
+		"for lack of streams": {func(s *server.Server) { s.Unblock() }, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFakeClock(t, func(t *testing.T, b *bed) {
+				dial := func() (*pooledConn, net.Conn) {
+					own, endpoint := net.Pipe()
+					c := b.http2.add(own, "a")
+					t.Cleanup(func() { c.Close() })
+					return c, endpoint
+				}
+				blocked, _ := dial()
+				idle, endpoint := dial()
+				began := time.Now()
+				result := make(chan error)
+				go func() {
+					_, err := blocked.Write([]byte("frame"))
+					result <- err
+				}()
+				synctest.Wait()
+				tt.pressure(&b.server)
+				if err := <-result; err == nil || time.Since(began) != tt.want {
+					t.Errorf("the write ends with %v after %v, want an error after %v", err, time.Since(began), tt.want)
+				}
+				go endpoint.Read(make([]byte, 5))
+				if _, err := idle.Write([]byte("frame")); err != nil {
+					t.Errorf("another connection fails: %v", err)
+				}
+			})
+		})
+	}
 }

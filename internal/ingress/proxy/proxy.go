@@ -52,7 +52,7 @@ type Proxy struct {
 	sockets   sockets
 	mirrors   mirrors
 	recorded  *quota.Quota // bytes of request bodies
-	idleSlots *quota.Quota // see pooledConn
+	http2     http2Pool
 
 	certificates Certificates
 	// Serve sets these before it accepts a connection.
@@ -84,12 +84,16 @@ func New(cfg Config) *Proxy {
 	p := &Proxy{
 		log: cfg.Log, errorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug), key: cfg.Key,
 		accessLog: accessLog{out: cfg.AccessLog}, passwords: htpasswd.NewChecker(), dial: newResolvers().provide(dial), intN: rand.IntN,
-		certificates: cfg.Certificates, recorded: quota.New(maxAllRecorded), idleSlots: quota.New(maxIdleHTTP2),
+		certificates: cfg.Certificates, recorded: quota.New(maxAllRecorded), http2: http2Pool{slots: quota.New(maxIdleHTTP2)},
 		mirrors: mirrors{slots: quota.New(maxMirrored), cancels: map[*http.Request]context.CancelFunc{}},
 		wait:    waits{connect: connectTimeout, handshake: handshakeTimeout, auth: authTimeout},
 	}
 	p.server.MaxHeap = cfg.MaxHeap
-	p.server.FreeMemory = p.mirrors.cancelAll
+	p.server.Unblock = p.http2.closeWriting
+	p.server.FreeMemory = func() {
+		p.http2.closeWriting()
+		p.mirrors.cancelAll()
+	}
 	p.sockets = sockets{proxy: p, listen: cfg.Listen, byPort: map[portID]*server.Socket{}}
 	p.table.Store(&table{})
 	if cfg.Registry != nil {

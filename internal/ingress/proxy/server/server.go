@@ -49,6 +49,8 @@ type Server struct {
 	MaxHeap int64
 	// FreeMemory ends the work that belongs to no connection. The server calls it before it closes connections. It may be nil.
 	FreeMemory func()
+	// Unblock ends the handlers that outlast their connections. The server calls it when they leave no room for requests. It may be nil.
+	Unblock func()
 
 	guard              heapGuard
 	draining           atomic.Bool
@@ -187,6 +189,9 @@ func (s *Server) limit(next http.Handler) http.Handler {
 		if r.ProtoMajor == 2 {
 			owner := streamOwner{clientOf(r), r.Context().Value(connKey{}).(*conn)}
 			if !s.streams.acquire(owner) {
+				if s.Unblock != nil && s.streams.isBlocked() {
+					s.Unblock()
+				}
 				http.Error(w, "too many open requests", http.StatusServiceUnavailable)
 				return
 			}

@@ -96,7 +96,7 @@ func TestRequestsOfEvictedConnectionsAreLimited(t *testing.T) {
 	for i := range 2 * maxAllStreams {
 		openStreams(&s, fmt.Sprintf("10.0.%d.%d:1", i/256, i%256), 1)
 	}
-	if s.all != maxAllStreams {
+	if s.all != maxAllStreams || !s.isBlocked() {
 		t.Errorf("%d requests are open, want %d", s.all, maxAllStreams)
 	}
 }

@@ -77,6 +77,13 @@ func (s *streams) largestLocked() (largest streamOwner) {
 	return largest
 }
 
+// isBlocked reports whether the requests of evicted connections leave no room.
+func (s *streams) isBlocked() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.all >= maxAllStreams
+}
+
 func (s *streams) release(owner streamOwner) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
