@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptrace"
@@ -233,7 +234,27 @@ func roundTrip(t *http.Transport, r *http.Request, namespace string) (*http.Resp
 		}
 	}}
 	ctx := context.WithValue(r.Context(), namespaceKey{}, namespace)
-	return t.RoundTrip(r.WithContext(httptrace.WithClientTrace(ctx, trace)))
+	res, err := t.RoundTrip(r.WithContext(httptrace.WithClientTrace(ctx, trace)))
+	if err == nil && res.ProtoMajor == 2 && r.Body != nil {
+		res.Body = closeWhenDone(ctx, res.Body)
+	}
+	return res, err
+}
+
+// closingBody is a response's body with another Close.
+type closingBody struct {
+	io.Reader
+	close func() error
+}
+
+func (b closingBody) Close() error { return b.close() }
+
+// closeWhenDone closes the body of an HTTP/2 response when its request's context ends. net/http does not notice that end while the
+// upload waits for a flow-control window, which the endpoint may never grant.
+func closeWhenDone(ctx context.Context, body io.ReadCloser) io.ReadCloser {
+	closeOnce := sync.OnceValue(body.Close) // a second Close would return the unread bytes to the connection's window again
+	context.AfterFunc(ctx, func() { _ = closeOnce() })
+	return closingBody{body, closeOnce}
 }
 
 // layerOf returns the layer of a connection that has the type T.

@@ -3,8 +3,10 @@ package proxy
 import (
 	"context"
 	"crypto/tls"
+	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -135,4 +137,56 @@ func TestEndpointThatStopsReadingLosesItsConnection(t *testing.T) {
 			})
 		})
 	}
+}
+
+// withoutWindow starts an HTTP/2 endpoint that accepts no byte of an upload. It answers each request with a header, and ends only its
+// first response.
+func (b *bed) withoutWindow() string {
+	const (
+		headersType = 1
+		noWindow    = "\x00\x00\x06\x04\x00\x00\x00\x00\x00" + "\x00\x04\x00\x00\x00\x00" // SETTINGS_INITIAL_WINDOW_SIZE
+	)
+	l := b.net.listen(b.t)
+	b.t.Cleanup(func() { l.Close() })
+	go func() {
+		conn, err := l.Accept()
+		if err != nil {
+			return
+		}
+		b.t.Cleanup(func() { conn.Close() })
+		io.CopyN(io.Discard, conn, 24) // the preface
+		io.WriteString(conn, noWindow)
+		flags := "\x05" // END_HEADERS and END_STREAM
+		for header := make([]byte, 9); ; {
+			if _, err := io.ReadFull(conn, header); err != nil {
+				return
+			}
+			io.CopyN(io.Discard, conn, int64(header[1])<<8|int64(header[2]))
+			if header[3] == headersType {
+				io.WriteString(conn, "\x00\x00\x01\x01"+flags+string(header[5:])+"\x88") // :status 200
+				flags = "\x04"
+			}
+		}
+	}()
+	return l.Addr().String()
+}
+
+func TestCancelledUploadWaitsForNoWindow(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		b.apply(&routing.Route{Protocol: routing.GRPC, Target: b.backend("web", b.withoutWindow())})
+		equal(t, "the answer that brings the settings", b.get("http://a.test/").result(), "200")
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			b.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodPost, "http://a.test/", strings.NewReader("x")))
+		}()
+		synctest.Wait()
+		cancel()
+		select {
+		case <-ended:
+		case <-time.After(time.Second):
+			t.Error("the handler outlasts its request")
+		}
+	})
 }
