@@ -227,16 +227,24 @@ func (p *Proxy) newTransport(protocol routing.Protocol, connect dialFunc) *http.
 func roundTrip(t *http.Transport, r *http.Request, namespace string) (*http.Response, error) {
 	done := func() {}
 	defer func() { done() }()
-	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { // runs within RoundTrip, once for each try
-		if conn, ok := layerOf[*server.BackendConn](info.Conn); ok {
-			done()
-			done = conn.AwaitHeader(namespace)
-		}
-	}}
+	var used *pooledConn // nil for HTTP/1
+	var wrote atomic.Bool
+	trace := &httptrace.ClientTrace{
+		GotConn: func(info httptrace.GotConnInfo) { // runs within RoundTrip, once for each try
+			used, _ = layerOf[*pooledConn](info.Conn)
+			wrote.Store(false)
+			if conn, ok := layerOf[*server.BackendConn](info.Conn); ok {
+				done()
+				done = conn.AwaitHeader(namespace)
+			}
+		},
+		WroteRequest: func(httptrace.WroteRequestInfo) { wrote.Store(true) },
+	}
 	ctx := context.WithValue(r.Context(), namespaceKey{}, namespace)
 	res, err := t.RoundTrip(r.WithContext(httptrace.WithClientTrace(ctx, trace)))
-	if err == nil && res.ProtoMajor == 2 && r.Body != nil {
+	if err == nil && used != nil && r.Body != nil && !wrote.Load() {
 		res.Body = closeWhenDone(ctx, res.Body)
+		closeIfUploadRemains(ctx, used, &wrote)
 	}
 	return res, err
 }
@@ -255,6 +263,21 @@ func closeWhenDone(ctx context.Context, body io.ReadCloser) io.ReadCloser {
 	closeOnce := sync.OnceValue(body.Close) // a second Close would return the unread bytes to the connection's window again
 	context.AfterFunc(ctx, func() { _ = closeOnce() })
 	return closingBody{body, closeOnce}
+}
+
+// uploadGrace is how long an upload over HTTP/2 may outlast its request.
+const uploadGrace = 3 * time.Second
+
+// closeIfUploadRemains closes a connection on which an upload outlasts its request. After a response without a body, net/http has no
+// other way to end an upload that waits for a window.
+func closeIfUploadRemains(ctx context.Context, conn *pooledConn, wrote *atomic.Bool) {
+	context.AfterFunc(ctx, func() {
+		time.AfterFunc(uploadGrace, func() {
+			if !wrote.Load() {
+				_ = conn.Close() // the transport's Read fails, which ends all streams
+			}
+		})
+	})
 }
 
 // layerOf returns the layer of a connection that has the type T.

@@ -139,16 +139,18 @@ func TestEndpointThatStopsReadingLosesItsConnection(t *testing.T) {
 	}
 }
 
-// withoutWindow starts an HTTP/2 endpoint that accepts no byte of an upload. It answers each request with a header, and ends only its
-// first response.
-func (b *bed) withoutWindow() string {
+// withoutWindow starts an HTTP/2 endpoint that accepts no byte of an upload. It answers each request with a header, and
+// ends only its first responses. closed is closed with the connection.
+func (b *bed) withoutWindow(complete int) (address string, closed <-chan struct{}) {
 	const (
 		headersType = 1
 		noWindow    = "\x00\x00\x06\x04\x00\x00\x00\x00\x00" + "\x00\x04\x00\x00\x00\x00" // SETTINGS_INITIAL_WINDOW_SIZE
 	)
 	l := b.net.listen(b.t)
 	b.t.Cleanup(func() { l.Close() })
+	ended := make(chan struct{})
 	go func() {
+		defer close(ended)
 		conn, err := l.Accept()
 		if err != nil {
 			return
@@ -156,37 +158,68 @@ func (b *bed) withoutWindow() string {
 		b.t.Cleanup(func() { conn.Close() })
 		io.CopyN(io.Discard, conn, 24) // the preface
 		io.WriteString(conn, noWindow)
-		flags := "\x05" // END_HEADERS and END_STREAM
 		for header := make([]byte, 9); ; {
 			if _, err := io.ReadFull(conn, header); err != nil {
 				return
 			}
 			io.CopyN(io.Discard, conn, int64(header[1])<<8|int64(header[2]))
 			if header[3] == headersType {
+				time.Sleep(time.Millisecond) // on the fake clock, this lasts until the upload waits for its window
+				flags := "\x04"              // END_HEADERS
+				if complete > 0 {
+					flags = "\x05" // and END_STREAM
+				}
+				complete--
 				io.WriteString(conn, "\x00\x00\x01\x01"+flags+string(header[5:])+"\x88") // :status 200
-				flags = "\x04"
 			}
 		}
 	}()
-	return l.Addr().String()
+	return l.Addr().String(), ended
 }
 
 func TestCancelledUploadWaitsForNoWindow(t *testing.T) {
 	withFakeClock(t, func(t *testing.T, b *bed) {
-		b.apply(&routing.Route{Protocol: routing.GRPC, Target: b.backend("web", b.withoutWindow())})
+		address, closed := b.withoutWindow(1)
+		b.apply(&routing.Route{Protocol: routing.GRPC, Target: b.backend("web", address)})
 		equal(t, "the answer that brings the settings", b.get("http://a.test/").result(), "200")
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
-			b.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodPost, "http://a.test/", strings.NewReader("x")))
+			b.upload(ctx)
 		}()
-		synctest.Wait()
+		time.Sleep(time.Second) // the header has arrived by then
 		cancel()
 		select {
 		case <-ended:
 		case <-time.After(time.Second):
 			t.Error("the handler outlasts its request")
 		}
+		select {
+		case <-closed:
+			t.Error("the connection is closed, although the upload has ended")
+		case <-time.After(2 * uploadGrace):
+		}
 	})
+}
+
+func TestUploadDoesNotOutlastAnEmptyResponse(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		address, closed := b.withoutWindow(2)
+		b.apply(&routing.Route{Protocol: routing.GRPC, Target: b.backend("web", address)})
+		equal(t, "the answer that brings the settings", b.get("http://a.test/").result(), "200")
+		ctx, cancel := context.WithCancel(t.Context())
+		b.upload(ctx)
+		cancel()
+		select {
+		case <-closed:
+		case <-time.After(2 * uploadGrace):
+			t.Error("the upload still waits for a window")
+		}
+	})
+}
+
+// upload serves a request with a body of one byte.
+func (b *bed) upload(ctx context.Context) {
+	b.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodPost, "http://a.test/", strings.NewReader("x")))
 }
