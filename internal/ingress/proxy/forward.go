@@ -254,6 +254,9 @@ func (f *forwarder) accept(res *http.Response) error {
 	if len(res.Header)+len(res.Trailer) > maxResponseFields {
 		return fmt.Errorf("the endpoint's response has more than %d header fields", maxResponseFields)
 	}
+	if res.StatusCode < 100 || res.StatusCode > 999 { // net/http's client accepts any number, but its server does not
+		return fmt.Errorf("the endpoint's response has the invalid status %d", res.StatusCode)
+	}
 	if res.StatusCode == http.StatusSwitchingProtocols {
 		// ReverseProxy checks this too, but leaves the connection open.
 		if asked := res.Request.Header.Get("Upgrade"); asked == "" || !strings.EqualFold(asked, res.Header.Get("Upgrade")) {

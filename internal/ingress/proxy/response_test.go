@@ -64,6 +64,14 @@ func TestInformationalResponsesAreDropped(t *testing.T) {
 	})
 }
 
+func TestInvalidStatusIsABadGateway(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		address := b.singleUseHTTP2(new(atomic.Int32), "099")
+		b.apply(&routing.Route{Protocol: routing.GRPC, Target: b.backend("web", address)})
+		equal(t, "status", b.open(b.plain).ask(getRoot).result()[:3], "502")
+	})
+}
+
 func TestFieldsOfAResponseAreLimited(t *testing.T) {
 	for _, tc := range []struct {
 		fields int
