@@ -3,6 +3,8 @@ package node
 import (
 	"context"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/node/nodeservice"
 	"github.com/wherry-project/wherry/internal/node/podworker"
@@ -27,7 +29,9 @@ func (n *Node) newService() nodeservice.Service {
 			Store:   n.parts.Images,
 			Imports: n.imports,
 			Pods:    n.Pods,
-			Object:  n.cache.object,
+			Secret: func(namespace, name string) (*corev1.Secret, bool) {
+				return get[*corev1.Secret](n.cache, namespace, name)
+			},
 			Changed: n.statusChanged,
 			Log:     n.log,
 		},

@@ -14,7 +14,6 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/gen/internalv1"
-	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
@@ -30,9 +29,9 @@ type Images struct {
 	Node    string
 	Store   *images.Store
 	Imports *imagesync.Syncer
-	// Pods returns the node's pods, and Object an object of its assignment or nil.
+	// Pods returns the node's pods.
 	Pods   func() []*corev1.Pod
-	Object func(api.Key) api.Object
+	Secret podworker.FindSecret
 	// Changed is sent when the images, which the node's status lists, may have changed.
 	Changed wake.Signal
 	Log     *slog.Logger
@@ -186,19 +185,18 @@ func (s Images) VerifyImages(ctx context.Context, r *internalv1.NodeVerifyImages
 	return out, nil
 }
 
-// loginsFor returns the logins of the pods that name an image.
+// loginsFor returns the credentials of the pods that name an image.
 func (s Images) loginsFor(img images.Image) (logins []images.Auth) {
-	seen := map[api.Key]bool{}
+	seen := map[images.Auth]bool{}
 	for _, pod := range s.Pods() {
 		if !slices.ContainsFunc(podstate.Images(pod), img.Called) {
 			continue
 		}
-		for _, ref := range pod.Spec.ImagePullSecrets {
-			key := api.Key{Resource: "secrets", Namespace: pod.Namespace, Name: ref.Name}
-			if secret, ok := s.Object(key).(*corev1.Secret); ok && !seen[key] {
-				seen[key] = true
-				auths, _ := podworker.Logins(secret) // the pod's Events report a malformed Secret
-				logins = append(logins, auths...)
+		auths, _ := podworker.PullSecrets(s.Secret, pod) // the pod's Events report the problems
+		for _, auth := range auths {
+			if !seen[auth] {
+				seen[auth] = true
+				logins = append(logins, auth)
 			}
 		}
 	}

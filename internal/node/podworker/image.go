@@ -63,7 +63,7 @@ func (l *puller) findImage(ctx context.Context, p *podRecord, c *container) {
 		return
 	}
 	ref, available := l.reference(p.pod, spec.Image)
-	auths, problems := pullSecrets(l.cluster, p.pod)
+	auths, problems := PullSecrets(l.cluster.Secret, p.pod)
 	attempt := &pullAttempt{logins: loginVersions(l.cluster, p.pod)}
 	img, present := l.images.Lookup(ref)
 	attempt.present = present

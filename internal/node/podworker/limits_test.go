@@ -22,7 +22,7 @@ func TestPullSecretsAreLimited(t *testing.T) {
 	_, cl := lone(t, p)
 	config := fmt.Appendf(nil, `{"auths":{"one.test":{"username":"u","password":%q}}}`, strings.Repeat("x", 100<<10))
 	cl.secrets["demo/big"] = &corev1.Secret{Data: map[string][]byte{corev1.DockerConfigJsonKey: config}}
-	if got, problems := pullSecrets(cl, p); len(got) != 2 || len(problems) != 1 {
+	if got, problems := PullSecrets(cl.Secret, p); len(got) != 2 || len(problems) != 1 {
 		t.Errorf("got %d logins and the problems %q, want 2 logins and one problem", len(got), problems)
 	}
 }
@@ -38,7 +38,7 @@ func TestRepeatedPullSecretsTakeLittleMemory(t *testing.T) {
 		}
 		config := []byte(`{"auths":{` + strings.Join(auths, ",") + `}}`)
 		cl.secrets["demo/login"] = &corev1.Secret{Data: map[string][]byte{corev1.DockerConfigJsonKey: config}}
-		if got, problems := pullSecrets(cl, p); len(got) != tt.wantLogins || len(problems) != 1 {
+		if got, problems := PullSecrets(cl.Secret, p); len(got) != tt.wantLogins || len(problems) != 1 {
 			t.Errorf("got %d logins and the problems %q, want %d logins and one problem", len(got), problems, tt.wantLogins)
 		}
 	}

@@ -41,15 +41,17 @@ func usedPullSecrets(pod *corev1.Pod) []corev1.LocalObjectReference {
 	return pod.Spec.ImagePullSecrets[:min(len(pod.Spec.ImagePullSecrets), maxPullSecretNames)]
 }
 
-// pullSecrets returns the logins in the pod's imagePullSecrets, and messages about the Secrets that cannot
-// be used.
-func pullSecrets(cluster Cluster, pod *corev1.Pod) (logins []images.Auth, problems []string) {
+// FindSecret returns a Secret that the node's pods name, and reports whether the node has the Secret.
+type FindSecret func(namespace, name string) (*corev1.Secret, bool)
+
+// PullSecrets returns the credentials in the pod's imagePullSecrets, and messages about the Secrets that cannot be used.
+func PullSecrets(find FindSecret, pod *corev1.Pod) (logins []images.Auth, problems []string) {
 	size := 0
 	for _, ref := range usedPullSecrets(pod) {
 		if ref.Name == "" {
 			continue // the API server warned the author
 		}
-		s, ok := cluster.Secret(pod.Namespace, ref.Name)
+		s, ok := find(pod.Namespace, ref.Name)
 		if !ok {
 			problems = append(problems,
 				fmt.Sprintf("Unable to retrieve some image pull secrets (%s); attempting to pull the image may not succeed.", ref.Name))

@@ -224,7 +224,7 @@ func TestPullSecrets(t *testing.T) {
 		Data: map[string][]byte{corev1.DockerConfigKey: []byte(`{"https://one.test/v2/":{"username":"o","password":"p"}}`)},
 	}
 	cl.secrets["demo/bad"] = &corev1.Secret{Data: map[string][]byte{corev1.DockerConfigJsonKey: []byte(`{`)}}
-	got, problems := pullSecrets(cl, p)
+	got, problems := PullSecrets(cl.Secret, p)
 	want := []images.Auth{
 		{For: "one.test", Username: "u", Password: "p"}, {For: "two.test", Username: "x", Password: "y"},
 		{For: "https://one.test/v2/", Username: "o", Password: "p"},
