@@ -27,7 +27,8 @@ import (
 const (
 	maxEntries       = 5000 // more than the ports of a Compose project
 	maxCostlyEntries = 500
-	maxFactorEntries = 100 // of lists for each of whose entries a daemon goes through the whole object, or through all pods
+	// maxFactorEntries applies to lists such as containers and metrics. Each entry makes a daemon read the whole object, or all pods.
+	maxFactorEntries = 100
 )
 
 // maxResourceNames limits the different resources of a pod. The sum of its requests takes time for each name and each init container.
@@ -50,7 +51,7 @@ const maxSelectorEntries = 1000
 // each node and each group of pods.
 const maxPlacementEntries = 1000
 
-// ownLabels is the path of the object's labels. Those of a template have the same suffix.
+// ownLabels is the path under which measure counts the object's labels, so that they get the same limit as a template's labels.
 const ownLabels = "metadata.labels"
 
 func entryLimit(path string, user api.User) int {

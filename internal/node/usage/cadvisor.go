@@ -92,7 +92,7 @@ func (m *Meter) rows(s snapshot) (rows []row, links []link) {
 	return rows, links
 }
 
-// maxImageLabel is the length of the longest valid name. Each series repeats the name, and a running container's spec may get any text.
+// maxImageLabel limits an image's name, which each series repeats. The spec of a running container may be changed to any text.
 const maxImageLabel = 512
 
 // imageAndShares returns a container's image, and its CPU request in the unit of cgroup v1.
