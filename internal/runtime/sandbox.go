@@ -32,10 +32,6 @@ type SandboxConfig struct {
 	// CgroupParent is a path below the runtime's cgroup root, for example a QoS class
 	// ("burstable"). The sandbox's own cgroup is created in it.
 	CgroupParent string `json:"cgroupParent,omitempty"`
-	// MemoryPool, if set, is an ID that sandboxes share if they can pass memory to each other. Memory that outlives the sandbox
-	// that allocated it still counts for the pool, whose limit is the highest sum of its sandboxes' limits so far. A pool lasts
-	// until its last sandbox is removed. It requires Resources.Memory, and a CgroupParent of at most one level.
-	MemoryPool string `json:"memoryPool,omitempty"`
 	// Resources limit all containers together.
 	Resources Resources `json:"resources,omitzero"`
 	// Sysctls are set in the sandbox's network and IPC namespaces.
@@ -133,11 +129,6 @@ func (c SandboxConfig) Validate() error {
 	}
 	if c.CgroupParent != "" && !filepath.IsLocal(c.CgroupParent) {
 		return fmt.Errorf("cgroup parent %q is outside the runtime's cgroup root: %w", c.CgroupParent, ErrInvalid)
-	}
-	if c.MemoryPool != "" {
-		if err := validID("memory pool", c.MemoryPool); err != nil {
-			return err
-		}
 	}
 	for name := range c.Sysctls {
 		switch {

@@ -83,9 +83,6 @@ func (b configBuilder) sandbox(p *podRecord) (runtime.SandboxConfig, error) {
 	case corev1.PodQOSBestEffort:
 		cfg.CgroupParent = "besteffort"
 	}
-	if cfg.Resources.Memory > 0 && needsMemoryPool(&spec) {
-		cfg.MemoryPool = p.pod.Namespace
-	}
 	if sc := spec.SecurityContext; sc != nil {
 		for _, s := range sc.Sysctls {
 			if cfg.Sysctls == nil {
@@ -95,19 +92,6 @@ func (b configBuilder) sandbox(p *podRecord) (runtime.SandboxConfig, error) {
 		}
 	}
 	return cfg, nil
-}
-
-// needsMemoryPool reports whether a pod could escape its namespace's quota by passing memory to another pod. That takes a socket
-// or a FIFO in a volume that both pods mount.
-func needsMemoryPool(spec *corev1.PodSpec) bool {
-	// A pod with access to the node may leave files in the node's memory on purpose, and no quota confines such a pod anyway.
-	if spec.HostIPC || slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool { return v.HostPath != nil }) {
-		return false
-	}
-	return slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool {
-		ofThePodAlone := v.EmptyDir != nil || v.ConfigMap != nil || v.Secret != nil || v.DownwardAPI != nil || v.Projected != nil
-		return !ofThePodAlone
-	})
 }
 
 // podLimits returns the settings of the pod's cgroup.

@@ -359,30 +359,3 @@ func TestMountsWithOneTargetReachNoFileOfTheNode(t *testing.T) {
 		})
 	}
 }
-
-func TestPodsThatShareVolumesShareAMemoryPool(t *testing.T) {
-	const limited = `containers: [{name: a, image: i, resources: {limits: {memory: 64Mi}}}]`
-	const claim = `{name: data, persistentVolumeClaim: {claimName: data}}`
-	for _, test := range []struct{ name, spec, want string }{
-		{"claim", limited + `, volumes: [` + claim + `]`, "shop"},
-		{"ephemeral claim", limited + `, volumes: [{name: v, ephemeral: {}}]`, "shop"},
-		{"image", limited + `, volumes: [{name: v, image: {reference: i}}]`, "shop"},
-		{"only its own volumes", limited + `, volumes: [{name: v, emptyDir: {}}, {name: w, projected: {}}]`, ""},
-		{"no limit", `containers: [{name: a, image: i}], volumes: [` + claim + `]`, ""},
-		{"hostPath", limited + `, volumes: [` + claim + `, {name: v, hostPath: {path: /dev/shm}}]`, ""},
-		{"hostIPC", limited + `, hostIPC: true, volumes: [` + claim + `]`, ""},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			pod := &corev1.Pod{}
-			text := `{metadata: {name: web, namespace: shop, uid: uid-1}, spec: {` + test.spec + `}}`
-			if err := yaml.UnmarshalStrict([]byte(text), pod); err != nil {
-				t.Fatal(err)
-			}
-			w, _ := lone(t, pod)
-			cfg, err := w.sandbox.configs.sandbox(w.record)
-			if err != nil || cfg.MemoryPool != test.want {
-				t.Errorf("MemoryPool is %q, %v; want %q", cfg.MemoryPool, err, test.want)
-			}
-		})
-	}
-}

@@ -357,7 +357,7 @@ func (r *Runtime) UpdateSandbox(_ context.Context, id string, res runtime.Resour
 	cgroup := s.pod.Cgroup
 	s.mu.Unlock()
 	defer r.changedCgroup("update", time.Now())
-	return s.changeCgroup(func() error { return r.groups.Set(cgroup, limits(res)) })
+	return r.groups.Set(cgroup, limits(res))
 }
 
 // RotateLog implements runtime.Runtime.
@@ -410,7 +410,7 @@ func (r *Runtime) running(sandboxID, containerID string) (*sandbox, error) {
 	return s, err
 }
 
-// idLock serializes starts and removals of the same ID, and changes to the same pool.
+// idLock serializes starts and removals of the same ID.
 type idLock struct {
 	mu    sync.Mutex
 	users int

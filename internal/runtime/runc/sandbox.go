@@ -65,11 +65,7 @@ func socketPath(runDir, id string) string { return beneath.Join(runDir, id, "soc
 
 // cgroupOf returns the path of a sandbox's cgroup.
 func (r *Runtime) cgroupOf(cfg runtime.SandboxConfig) string {
-	parent := beneath.Path(PodsCgroup(r.cfg.CgroupRoot), cfg.CgroupParent)
-	if cfg.MemoryPool != "" {
-		parent = beneath.Join(parent, poolName(cfg.MemoryPool))
-	}
-	return beneath.Join(parent, "pod"+cfg.ID)
+	return beneath.Join(beneath.Path(PodsCgroup(r.cfg.CgroupRoot), cfg.CgroupParent), "pod"+cfg.ID)
 }
 
 func (r *Runtime) shimsCgroup() string { return filepath.Join(r.cfg.CgroupRoot, "shims") }

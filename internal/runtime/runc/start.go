@@ -83,7 +83,12 @@ func (s *sandbox) start(ctx context.Context, cfg runtime.SandboxConfig) error {
 		return err
 	}
 	began := time.Now()
-	if err := s.changeCgroup(s.createCgroup); err != nil {
+	if err := s.r.groups.Create(s.pod.Cgroup); err != nil {
+		return fmt.Errorf("create the sandbox's cgroup: %w", err)
+	}
+	own := limits(cfg.Resources)
+	own.Pids = cmp.Or(own.Pids, s.r.cfg.SandboxPids)
+	if err := s.r.groups.Set(s.pod.Cgroup, own); err != nil {
 		return err
 	}
 	s.r.changedCgroup("create", began)
@@ -95,16 +100,6 @@ func (s *sandbox) start(ctx context.Context, cfg runtime.SandboxConfig) error {
 		return fmt.Errorf("start sandbox %s: %w%s", s.id, err, s.shimLog())
 	}
 	return nil
-}
-
-// createCgroup creates the sandbox's cgroup and sets its limits.
-func (s *sandbox) createCgroup() error {
-	if err := s.r.groups.Create(s.pod.Cgroup); err != nil {
-		return fmt.Errorf("create the sandbox's cgroup: %w", err)
-	}
-	own := limits(s.cfg.Resources)
-	own.Pids = cmp.Or(own.Pids, s.r.cfg.SandboxPids)
-	return s.r.groups.Set(s.pod.Cgroup, own)
 }
 
 // hostSysctls returns the sysctls as the shim writes them. The shim is outside the pod's user namespace, so groups have the
@@ -288,7 +283,7 @@ func (s *sandbox) cgroup() string {
 	if s.pod.Cgroup != "" {
 		return s.pod.Cgroup
 	}
-	return s.r.cgroupOf(runtime.SandboxConfig{ID: s.id, CgroupParent: s.cfg.CgroupParent, MemoryPool: s.cfg.MemoryPool})
+	return s.r.cgroupOf(runtime.SandboxConfig{ID: s.id, CgroupParent: s.cfg.CgroupParent})
 }
 
 // RemoveSandbox implements runtime.Runtime.
@@ -347,7 +342,7 @@ func (s *sandbox) removeRest(clean bool) error {
 	if err := s.r.groups.Kill(group, killTimeout); err != nil {
 		return err
 	}
-	if err := s.changeCgroup(func() error { return s.r.groups.Remove(group) }); err != nil {
+	if err := s.r.groups.Remove(group); err != nil {
 		return err
 	}
 	s.r.changedCgroup("destroy", began)

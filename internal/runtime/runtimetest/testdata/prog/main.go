@@ -127,16 +127,6 @@ func real(what string, args []string) (code int, ok bool) {
 			fmt.Println(err)
 			return 1, true
 		}
-	case "allocate": // allocate FILE BYTES
-		size, _ := strconv.ParseInt(args[1], 10, 64)
-		fd, err := syscall.Open(args[0], syscall.O_WRONLY|syscall.O_CREAT, 0o644)
-		if err == nil {
-			err = syscall.Fallocate(fd, 0, 0, size)
-		}
-		if err != nil {
-			fmt.Println(err)
-			return 1, true
-		}
 	case "owner": // owner FILE…
 		for _, f := range args {
 			var st syscall.Stat_t
