@@ -244,7 +244,7 @@ func roundTrip(t *http.Transport, r *http.Request, namespace string) (*http.Resp
 	res, err := t.RoundTrip(r.WithContext(httptrace.WithClientTrace(ctx, trace)))
 	if err == nil && used != nil && r.Body != nil && !wrote.Load() {
 		res.Body = closeWhenDone(ctx, res.Body)
-		closeIfUploadRemains(ctx, used, &wrote)
+		closeIfUploadRemains(ctx, used, r.Body, &wrote)
 	}
 	return res, err
 }
@@ -269,11 +269,14 @@ func closeWhenDone(ctx context.Context, body io.ReadCloser) io.ReadCloser {
 const uploadGrace = 3 * time.Second
 
 // closeIfUploadRemains closes a connection on which an upload outlasts its request. After a response without a body, net/http has no
-// other way to end an upload that waits for a window.
-func closeIfUploadRemains(ctx context.Context, conn *pooledConn, wrote *atomic.Bool) {
+// other way to end an upload that waits for a window. An upload that waits for its client ends with the client's next byte or its
+// connection. It must not close conn, or any client could end the requests of others.
+func closeIfUploadRemains(ctx context.Context, conn *pooledConn, body io.Reader, wrote *atomic.Bool) {
 	context.AfterFunc(ctx, func() {
 		time.AfterFunc(uploadGrace, func() {
-			if !wrote.Load() {
+			fromClient, ok := body.(*requestBody)
+			waitsForClient := ok && fromClient.atClient.Load()
+			if !wrote.Load() && !waitsForClient {
 				_ = conn.Close() // the transport's Read fails, which ends all streams
 			}
 		})

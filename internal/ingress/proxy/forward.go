@@ -213,7 +213,7 @@ func (f *forwarder) newAttempt(out *http.Request, m connectMethod) (attempt *htt
 	if data, complete := f.upload.recording.body(); complete {
 		attempt.Body = io.NopCloser(bytes.NewReader(data))
 	} else if out.Body != nil {
-		body = f.newBody(out.Body)
+		body = f.newBody(out)
 		attempt.Body = body
 	}
 	if body == nil && !isSafe(out.Method) {
@@ -222,8 +222,8 @@ func (f *forwarder) newAttempt(out *http.Request, m connectMethod) (attempt *htt
 	return attempt, body, progress
 }
 
-func (f *forwarder) newBody(from io.Reader) *requestBody {
-	return &requestBody{upload: &f.upload, timeouts: f.timeouts, limit: f.sel.route.MaxBody, from: from}
+func (f *forwarder) newBody(r *http.Request) *requestBody {
+	return &requestBody{upload: &f.upload, timeouts: f.timeouts, limit: f.sel.route.MaxBody, from: r.Body, attemptEnded: r.Context().Done()}
 }
 
 // mayRepeat reports whether a failed request was not sent, or does no harm if it arrives twice.

@@ -219,6 +219,26 @@ func TestUploadDoesNotOutlastAnEmptyResponse(t *testing.T) {
 	})
 }
 
+func TestStalledClientClosesNoSharedConnection(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		address, closed := b.withoutWindow(2)
+		b.apply(&routing.Route{Protocol: routing.GRPC, Target: b.backend("web", address)})
+		equal(t, "the answer that brings the settings", b.get("http://a.test/").result(), "200")
+		body, client := io.Pipe()
+		defer client.Close()
+		ctx, cancel := context.WithCancel(t.Context())
+		b.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodPost, "http://a.test/", body))
+		cancel()
+		time.Sleep(2 * uploadGrace)
+		io.WriteString(client, "x") // the upload must not wait for a window now, or the fake clock reports a deadlock
+		select {
+		case <-closed:
+			t.Error("the endpoint's connection is closed")
+		case <-time.After(2 * uploadGrace):
+		}
+	})
+}
+
 // upload serves a request with a body of one byte.
 func (b *bed) upload(ctx context.Context) {
 	b.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodPost, "http://a.test/", strings.NewReader("x")))

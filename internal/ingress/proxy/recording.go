@@ -92,7 +92,7 @@ func (f *forwarder) beginRecording(out *http.Request) error {
 		return nil
 	}
 	// An endpoint that fails at once would otherwise leave the body half read.
-	_, err := io.Copy(io.Discard, f.newBody(out.Body))
+	_, err := io.Copy(io.Discard, f.newBody(out))
 	return err
 }
 

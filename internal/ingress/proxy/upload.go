@@ -57,6 +57,10 @@ type requestBody struct {
 	limit    int64 // the route's MaxBody
 	from     io.Reader
 	state    atomic.Int32
+	// attemptEnded is closed when nobody needs the body any more.
+	attemptEnded <-chan struct{}
+	// atClient is true while the upload waits for the client, and once Read has failed because the attempt has ended.
+	atClient atomic.Bool
 }
 
 // Read implements io.Reader.
@@ -68,8 +72,15 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	u := b.upload
 	u.begun.Store(true)
 	b.timeouts.sending(false) // waiting for the client is not the endpoint's fault
+	b.atClient.Store(true)
 	n, err := b.from.Read(p)
 	b.timeouts.sending(true)
+	select {
+	case <-b.attemptEnded: // see closeIfUploadRemains
+		return 0, errClientBody
+	default:
+		b.atClient.Store(false)
+	}
 	switch total := u.received.Add(int64(n)); {
 	case b.limit > 0 && total > b.limit:
 		return 0, errTooLarge
