@@ -138,7 +138,8 @@ func (l listener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	b := l.budget
-	c := &conn{Conn: raw, budget: b, from: connlimit.ClientOf(raw.RemoteAddr()), dense: denseBytes, done: make(chan struct{})}
+	from := connlimit.NetworkOf(connlimit.AddressOf(raw.RemoteAddr()))
+	c := &conn{Conn: raw, budget: b, from: from, dense: denseBytes, done: make(chan struct{})}
 	b.untrusted.Store(c.LocalAddr(), c)
 	b.mu.Lock()
 	c.accepted = b.clock

@@ -16,7 +16,7 @@ const MaxResponseHeader = 64 << 10
 
 // Listener returns a listener with at most limit open connections. It never stops accepting, because idle connections
 // could then block the port. Instead it closes a connection of the client with the most connections: the connection
-// that has been quiet for the longest time. A client is an IPv4 address or an IPv6 /64.
+// that has been quiet for the longest time. Tally defines which client has the most.
 func Listener(l net.Listener, limit int) net.Listener {
 	return new(Pool).Listener(l, limit, limit)
 }
@@ -31,7 +31,7 @@ type Pool struct {
 // Listener is like the function Listener. In addition, if a new connection brings the pool above total, the listener with
 // the most connections closes one. A flood at one listener therefore does not lock the clients of another out.
 func (p *Pool) Listener(l net.Listener, limit, total int) net.Listener {
-	return &listener{Listener: l, pool: p, limit: limit, total: total, clients: map[netip.Prefix]map[*conn]bool{}}
+	return &listener{Listener: l, pool: p, limit: limit, total: total, conns: map[*conn]bool{}}
 }
 
 type listener struct {
@@ -41,14 +41,14 @@ type listener struct {
 	clock        atomic.Uint64 // orders the activity of connections
 
 	// These are guarded by pool.mu.
-	clients map[netip.Prefix]map[*conn]bool
-	open    int
+	conns   map[*conn]bool
+	clients Tally
 }
 
 type conn struct {
 	net.Conn
 	l      *listener
-	client netip.Prefix
+	client netip.Addr
 	active atomic.Uint64 // the listener's clock at the last activity
 	closed atomic.Pointer[func()]
 }
@@ -74,7 +74,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &conn{Conn: raw, l: l, client: ClientOf(raw.RemoteAddr())}
+	c := &conn{Conn: raw, l: l, client: AddressOf(raw.RemoteAddr())}
 	c.touch()
 	if excess := l.add(c); excess != nil {
 		_ = excess.Close() // the connection's server sees the error
@@ -82,35 +82,25 @@ func (l *listener) Accept() (net.Conn, error) {
 	return c, nil
 }
 
-// ClientOf returns the client of a TCP address: an IPv4 address or an IPv6 /64.
-func ClientOf(a net.Addr) netip.Prefix {
-	tcp, _ := a.(*net.TCPAddr)
-	ip := tcp.AddrPort().Addr().Unmap()
-	return netip.PrefixFrom(ip, min(ip.BitLen(), 64)).Masked()
-}
-
 // add registers a connection. If a limit is exceeded, add unregisters the connection to close, and returns it.
 func (l *listener) add(c *conn) (excess *conn) {
 	p := l.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if l.clients[c.client] == nil {
-		l.clients[c.client] = map[*conn]bool{}
-	}
 	if p.busy == nil {
 		p.busy = map[*listener]bool{}
 	}
-	l.clients[c.client][c] = true
-	l.open++
+	l.conns[c] = true
+	l.clients.Add(c.client, 1)
 	p.busy[l] = true
 	p.open++
-	if l.open <= l.limit && p.open <= l.total {
+	if len(l.conns) <= l.limit && p.open <= l.total {
 		return nil
 	}
 	fullest := l
 	for other := range p.busy {
 		// A tie goes against another listener. Otherwise one connection at each of many listeners would lock out the rest.
-		if l.open <= l.limit && other != l && other.open >= fullest.open {
+		if len(l.conns) <= l.limit && other != l && len(other.conns) >= len(fullest.conns) {
 			fullest = other
 		}
 	}
@@ -121,16 +111,13 @@ func (l *listener) add(c *conn) (excess *conn) {
 
 // quietestLocked returns the quietest connection of the clients with the most connections.
 func (l *listener) quietestLocked() (excess *conn) {
-	most := 0
-	for _, conns := range l.clients {
-		if len(conns) < most {
-			continue
-		}
-		for other := range conns {
-			if len(conns) > most || other.active.Load() < excess.active.Load() {
-				most = len(conns)
-				excess = other
-			}
+	var most Load
+	for c := range l.conns {
+		load := l.clients.Of(c.client)
+		order := load.Compare(most)
+		if order > 0 || order == 0 && c.active.Load() < excess.active.Load() {
+			most = load
+			excess = c
 		}
 	}
 	return excess
@@ -166,17 +153,13 @@ func (c *conn) Close() error {
 
 func (c *conn) removeLocked() {
 	l := c.l
-	conns := l.clients[c.client]
-	if !conns[c] {
+	if !l.conns[c] {
 		return
 	}
-	l.open--
 	l.pool.open--
-	delete(conns, c)
-	if len(conns) == 0 {
-		delete(l.clients, c.client)
-	}
-	if l.open == 0 {
+	delete(l.conns, c)
+	l.clients.Add(c.client, -1)
+	if len(l.conns) == 0 {
 		delete(l.pool.busy, l)
 	}
 }

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 )
 
 const (
@@ -102,7 +104,7 @@ func (c *Checker) Check(
 
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
-	network := netip.PrefixFrom(client, min(client.BitLen(), 64)).Masked()
+	network := connlimit.NetworkOf(client)
 	queue := s.queues[maphash.Comparable(c.seed, network)%uint64(len(s.queues))]
 	if !acquire(ctx, queue) {
 		return false, ErrBusy

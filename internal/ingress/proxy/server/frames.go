@@ -1,8 +1,8 @@
 package server
 
 import (
+	"cmp"
 	"encoding/binary"
-	"net/netip"
 	"sync"
 
 	"github.com/wherry-project/wherry/internal/base/connlimit"
@@ -169,17 +169,15 @@ func (u *unfinished) add(c *conn, stream uint32) (excess *conn) {
 }
 
 func (u *unfinished) fullestLocked() (fullest *conn) {
-	counts := map[netip.Prefix]int{}
-	var largest netip.Prefix
+	var clients connlimit.Tally
 	for c, streams := range u.conns {
-		client := connlimit.ClientOf(c.socket.RemoteAddr())
-		counts[client] += len(streams)
-		if counts[client] > counts[largest] {
-			largest = client
-		}
+		clients.Add(connlimit.AddressOf(c.socket.RemoteAddr()), len(streams))
 	}
+	var most connlimit.Load
 	for c, streams := range u.conns {
-		if len(streams) > len(u.conns[fullest]) && connlimit.ClientOf(c.socket.RemoteAddr()) == largest {
+		load := clients.Of(connlimit.AddressOf(c.socket.RemoteAddr()))
+		if cmp.Or(load.Compare(most), cmp.Compare(len(streams), len(u.conns[fullest]))) > 0 {
+			most = load
 			fullest = c
 		}
 	}

@@ -168,27 +168,27 @@ func (s *Server) reclaim(done chan struct{}) {
 func (s *Server) heaviestConns() []*conn {
 	type weighted struct {
 		*conn
-		client netip.Prefix
+		client netip.Addr
 		weight int
 	}
 	var all []weighted
 	s.mu.Lock()
 	for c := range s.conns {
 		if !c.isClosed() {
-			all = append(all, weighted{conn: c, client: connlimit.ClientOf(c.socket.RemoteAddr())})
+			all = append(all, weighted{conn: c, client: connlimit.AddressOf(c.socket.RemoteAddr())})
 		}
 	}
 	s.mu.Unlock()
 	total := 0
-	ofClient := map[netip.Prefix]int{}
+	var clients connlimit.Tally
 	for i := range all {
 		w := &all[i]
 		w.weight = 1 + s.unfinished.count(w.conn)
-		ofClient[w.client] += w.weight
+		clients.Add(w.client, w.weight)
 		total += w.weight
 	}
 	slices.SortFunc(all, func(a, b weighted) int {
-		return cmp.Or(cmp.Compare(ofClient[b.client], ofClient[a.client]), cmp.Compare(b.weight, a.weight))
+		return cmp.Or(clients.Of(b.client).Compare(clients.Of(a.client)), cmp.Compare(b.weight, a.weight))
 	})
 	var victims []*conn
 	taken := 0

@@ -59,8 +59,23 @@ func TestOneClientCannotTakeAllStreams(t *testing.T) {
 	greedy := openStreams(&s, "[2001:db8::1]:1", maxAllStreams)
 	neighbour := openStreams(&s, "[2001:db8::2]:1", 1)
 	other := openStreams(&s, "192.0.2.1:1", 128)
-	if greedy.open != maxClientStreams || neighbour.open != 0 || other.open != 128 || greedy.evicted {
+	if greedy.open != maxClientStreams || neighbour.open != 1 || other.open != 128 || greedy.evicted {
 		t.Errorf("got %d, %d and %d streams; evicted: %v", greedy.open, neighbour.open, other.open, greedy.evicted)
+	}
+}
+
+// The pods of a node share a /64, and so do all addresses that one machine can take.
+func TestFullNetworkLocksNeitherNeighboursNorOthersOut(t *testing.T) {
+	var s streams
+	other := openStreams(&s, "192.0.2.1:1", 100)
+	for i := 0; s.total < maxStreams; i++ {
+		openStreams(&s, fmt.Sprintf("[2001:db8::1:%x]:1", i), 4)
+	}
+	neighbour := openStreams(&s, "[2001:db8::2]:1", 3)
+	openStreams(&s, "[2001:db8::3]:1", 128)
+	if neighbour.open != 3 || neighbour.evicted || other.evicted {
+		t.Errorf("the neighbour has %d streams, want 3; evicted: neighbour %v, other network %v",
+			neighbour.open, neighbour.evicted, other.evicted)
 	}
 }
 
@@ -86,8 +101,8 @@ func TestRequestsThatNeverEndLockNobodyOut(t *testing.T) {
 			s.release(c.owner)
 		}
 	}
-	if s.all != 0 || s.total != 0 || len(s.clients)+len(s.conns) > 0 {
-		t.Errorf("%d and %d requests of %d clients remain", s.all, s.total, len(s.clients))
+	if s.all != 0 || s.total != 0 || len(s.conns) > 0 {
+		t.Errorf("%d and %d requests of %d connections remain", s.all, s.total, len(s.conns))
 	}
 }
 

@@ -1,14 +1,17 @@
 package server
 
 import (
+	"cmp"
 	"net/http"
 	"net/netip"
 	"sync"
+
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 )
 
 // The limits of open HTTP/2 requests.
 const (
-	maxClientStreams = 2048
+	maxClientStreams = 2048 // of one address
 	maxStreams       = 4096
 	maxAllStreams    = 8192 // includes the requests of evicted connections, which take a moment to end
 )
@@ -18,22 +21,21 @@ const (
 type streams struct {
 	mu      sync.Mutex
 	all     int
-	total   int // without evicted connections, like the maps
-	clients map[netip.Prefix]int
+	total   int // without evicted connections, like clients and conns
+	clients connlimit.Tally
 	conns   map[streamOwner]int
 }
 
 // streamOwner is a connection and its client.
 type streamOwner struct {
-	client netip.Prefix
+	client netip.Addr
 	conn   interface{ evict() }
 }
 
-// clientOf returns the IPv4 address or the IPv6 /64 of a request's peer.
-func clientOf(r *http.Request) netip.Prefix {
+// clientOf returns the address of a request's peer.
+func clientOf(r *http.Request) netip.Addr {
 	peer, _ := netip.ParseAddrPort(r.RemoteAddr) // peers without an address count as one client
-	ip := peer.Addr().Unmap()
-	return netip.PrefixFrom(ip, min(ip.BitLen(), 64)).Masked()
+	return peer.Addr().Unmap()
 }
 
 // acquire reports whether a request may be served. If so, the caller must call release.
@@ -49,12 +51,12 @@ func (s *streams) acquire(owner streamOwner) bool {
 func (s *streams) admit(owner streamOwner) (victim streamOwner, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.all >= maxAllStreams || s.clients[owner.client] >= maxClientStreams {
+	if s.all >= maxAllStreams || s.clients.Of(owner.client).Address >= maxClientStreams {
 		return streamOwner{}, false
 	}
 	if s.total >= maxStreams {
 		victim = s.largestLocked()
-		if s.clients[victim.client] <= s.clients[owner.client] {
+		if s.clients.Of(victim.client).Compare(s.clients.Of(owner.client)) <= 0 {
 			return streamOwner{}, false
 		}
 		s.addLocked(victim, -s.conns[victim])
@@ -66,12 +68,12 @@ func (s *streams) admit(owner streamOwner) (victim streamOwner, ok bool) {
 
 // largestLocked returns the busiest connection of the client with the most requests.
 func (s *streams) largestLocked() (largest streamOwner) {
-	var ofClient, ofConn int
+	var most connlimit.Load
 	for owner, n := range s.conns {
-		if total := s.clients[owner.client]; total > ofClient || total == ofClient && n > ofConn {
+		load := s.clients.Of(owner.client)
+		if cmp.Or(load.Compare(most), cmp.Compare(n, s.conns[largest])) > 0 {
+			most = load
 			largest = owner
-			ofClient = total
-			ofConn = n
 		}
 	}
 	return largest
@@ -95,15 +97,11 @@ func (s *streams) release(owner streamOwner) {
 
 func (s *streams) addLocked(owner streamOwner, n int) {
 	if s.conns == nil {
-		s.clients = map[netip.Prefix]int{}
 		s.conns = map[streamOwner]int{}
 	}
 	s.total += n
-	s.clients[owner.client] += n
+	s.clients.Add(owner.client, n)
 	s.conns[owner] += n
-	if s.clients[owner.client] == 0 {
-		delete(s.clients, owner.client)
-	}
 	if s.conns[owner] == 0 {
 		delete(s.conns, owner)
 	}
