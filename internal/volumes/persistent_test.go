@@ -316,3 +316,26 @@ func TestUsageOfMountedVolumesOnly(t *testing.T) {
 		t.Errorf("measured before, during and after its use: %t, %t, %t", before, during, after)
 	}
 }
+
+// The scheduler cannot enforce ReadWriteOncePod for a pod that names its node, or whose predecessor was deleted by force.
+func TestNodeEnforcesReadWriteOncePod(t *testing.T) {
+	reopen := withDriver(t, &driver{})
+	use := func(pod string) error {
+		cfg := claim(pod, "pv")
+		cfg.Volumes[0].Persistent.Access = onePod
+		_, err := reopen().Apply(t.Context(), cfg)
+		return err
+	}
+	if err := use("first"); err != nil {
+		t.Fatal(err)
+	}
+	if err := use("second"); err == nil {
+		t.Error("the second pod gets the volume while the first pod has it")
+	}
+	if err := reopen().Remove(t.Context(), "first"); err != nil {
+		t.Fatal(err)
+	}
+	if err := use("second"); err != nil {
+		t.Errorf("after the end of the first pod: %v", err)
+	}
+}
