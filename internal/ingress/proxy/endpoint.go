@@ -18,6 +18,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/base/tlsclient"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/server"
 	"github.com/wherry-project/wherry/internal/routing"
 )
@@ -228,23 +229,28 @@ func roundTrip(t *http.Transport, r *http.Request, namespace string) (*http.Resp
 	done := func() {}
 	defer func() { done() }()
 	var used *pooledConn // nil for HTTP/1
-	var wrote atomic.Bool
+	wrote := wake.New()
 	trace := &httptrace.ClientTrace{
 		GotConn: func(info httptrace.GotConnInfo) { // runs within RoundTrip, once for each try
 			used, _ = layerOf[*pooledConn](info.Conn)
-			wrote.Store(false)
+			select {
+			case <-wrote: // an earlier try
+			default:
+			}
 			if conn, ok := layerOf[*server.BackendConn](info.Conn); ok {
 				done()
 				done = conn.AwaitHeader(namespace)
 			}
 		},
-		WroteRequest: func(httptrace.WroteRequestInfo) { wrote.Store(true) },
+		WroteRequest: func(httptrace.WroteRequestInfo) { wrote.Send() },
 	}
 	ctx := context.WithValue(r.Context(), namespaceKey{}, namespace)
 	res, err := t.RoundTrip(r.WithContext(httptrace.WithClientTrace(ctx, trace)))
-	if err == nil && used != nil && r.Body != nil && !wrote.Load() {
+	if err == nil && used != nil && r.Body != nil && len(wrote) == 0 {
 		res.Body = closeWhenDone(ctx, res.Body)
-		closeIfUploadRemains(ctx, used, r.Body, &wrote)
+		context.AfterFunc(ctx, func() {
+			time.AfterFunc(uploadGrace, func() { used.limitStuckUpload(r.Body, wrote) })
+		})
 	}
 	return res, err
 }
@@ -263,24 +269,6 @@ func closeWhenDone(ctx context.Context, body io.ReadCloser) io.ReadCloser {
 	closeOnce := sync.OnceValue(body.Close) // a second Close would return the unread bytes to the connection's window again
 	context.AfterFunc(ctx, func() { _ = closeOnce() })
 	return closingBody{body, closeOnce}
-}
-
-// uploadGrace is how long an upload over HTTP/2 may outlast its request.
-const uploadGrace = 3 * time.Second
-
-// closeIfUploadRemains closes a connection on which an upload outlasts its request. After a response without a body, net/http has no
-// other way to end an upload that waits for a window. An upload that waits for its client ends with the client's next byte or its
-// connection. It must not close conn, or any client could end the requests of others.
-func closeIfUploadRemains(ctx context.Context, conn *pooledConn, body io.Reader, wrote *atomic.Bool) {
-	context.AfterFunc(ctx, func() {
-		time.AfterFunc(uploadGrace, func() {
-			fromClient, ok := body.(*requestBody)
-			waitsForClient := ok && fromClient.atClient.Load()
-			if !wrote.Load() && !waitsForClient {
-				_ = conn.Close() // the transport's Read fails, which ends all streams
-			}
-		})
-	})
 }
 
 // layerOf returns the layer of a connection that has the type T.

@@ -3,6 +3,7 @@ package proxy
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptrace"
@@ -10,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/quota"
 	"github.com/wherry-project/wherry/internal/routing"
 )
@@ -22,6 +24,12 @@ const maxIdleHTTP2 = 256
 // they are cancelled. An endpoint has flow control, so it has no reason to stop reading.
 const writeTimeout = 10 * time.Second
 
+// An upload over HTTP/2 is stuck if it outlasts its request by uploadGrace. Each stuck upload holds a buffer of up to 512 KiB.
+const (
+	uploadGrace     = 3 * time.Second
+	maxStuckUploads = 64
+)
+
 // errEvicted means that a request was not sent, because the transport chose a pooledConn that had closed for lack of a slot.
 // The transport has then dropped that connection.
 var errEvicted = errors.New("the idle connection was evicted")
@@ -29,6 +37,7 @@ var errEvicted = errors.New("the idle connection was evicted")
 // http2Pool has the open HTTP/2 connections to all endpoints.
 type http2Pool struct {
 	slots *quota.Quota // for idle connections
+	stuck *quota.Quota // for stuck uploads
 	conns sync.Map     // the keys are *pooledConn
 }
 
@@ -86,6 +95,25 @@ func (c *pooledConn) release() {
 		c.evicted.Store(true)
 		_ = c.Conn.Close() // the transport's Read fails, so it drops the connection
 	}
+}
+
+// limitStuckUpload waits for an upload that may have outlasted its request, and closes the connection if the namespace has too many such
+// uploads. After a response without a body, net/http ends an upload that waits for a window only when another request on the connection
+// ends, or when the connection closes. wrote signals the upload's end.
+func (c *pooledConn) limitStuckUpload(body io.Reader, wrote wake.Signal) {
+	// An upload that waits for its client ends with the client's next byte or connection. It must not count, or any client could end
+	// the requests of others.
+	fromClient, ok := body.(*requestBody)
+	waitsForClient := ok && fromClient.atClient.Load()
+	if len(wrote) > 0 || waitsForClient {
+		return
+	}
+	if !c.pool.stuck.Acquire(c.namespace, 1) {
+		_ = c.Close() // the transport's Read fails, which ends all streams
+		return
+	}
+	<-wrote
+	c.pool.stuck.Release(c.namespace, 1)
 }
 
 // Write implements io.Writer. If the preface cannot be written, the transport also fails the requests of concurrent dials with

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -203,34 +204,49 @@ func TestCancelledUploadWaitsForNoWindow(t *testing.T) {
 	})
 }
 
-func TestUploadDoesNotOutlastAnEmptyResponse(t *testing.T) {
+// A handler of Node.js causes a stuck upload if it stops reading and answers 204.
+func TestStuckUploadsAreLimited(t *testing.T) {
 	withFakeClock(t, func(t *testing.T, b *bed) {
-		address, closed := b.withoutWindow(2)
+		address, closed := b.withoutWindow(math.MaxInt)
 		b.apply(&routing.Route{Protocol: routing.GRPC, Target: b.backend("web", address)})
 		equal(t, "the answer that brings the settings", b.get("http://a.test/").result(), "200")
-		ctx, cancel := context.WithCancel(t.Context())
-		b.upload(ctx)
-		cancel()
-		select {
-		case <-closed:
-		case <-time.After(2 * uploadGrace):
-			t.Error("the upload still waits for a window")
+		closesAfter := func(uploads int) bool {
+			for range uploads {
+				ctx, cancel := context.WithCancel(t.Context())
+				b.upload(ctx)
+				cancel()
+			}
+			select {
+			case <-closed:
+				return true
+			case <-time.After(2 * uploadGrace):
+				return false
+			}
+		}
+		for round := range 3 {
+			if closesAfter(maxStuckUploads / 4) {
+				t.Fatalf("round %d: a few stuck uploads close the connection", round)
+			}
+			equal(t, "a request whose end frees the uploads", b.get("http://a.test/").result(), "200")
+		}
+		if !closesAfter(maxStuckUploads) {
+			t.Error("the uploads still wait for a window")
 		}
 	})
 }
 
 func TestStalledClientClosesNoSharedConnection(t *testing.T) {
 	withFakeClock(t, func(t *testing.T, b *bed) {
-		address, closed := b.withoutWindow(2)
+		address, closed := b.withoutWindow(math.MaxInt)
 		b.apply(&routing.Route{Protocol: routing.GRPC, Target: b.backend("web", address)})
 		equal(t, "the answer that brings the settings", b.get("http://a.test/").result(), "200")
-		body, client := io.Pipe()
-		defer client.Close()
-		ctx, cancel := context.WithCancel(t.Context())
-		b.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodPost, "http://a.test/", body))
-		cancel()
-		time.Sleep(2 * uploadGrace)
-		io.WriteString(client, "x") // the upload must not wait for a window now, or the fake clock reports a deadlock
+		for range maxStuckUploads {
+			body, client := io.Pipe()
+			defer client.Close()
+			ctx, cancel := context.WithCancel(t.Context())
+			b.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodPost, "http://a.test/", body))
+			cancel()
+		}
 		select {
 		case <-closed:
 			t.Error("the endpoint's connection is closed")

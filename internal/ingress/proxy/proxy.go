@@ -84,7 +84,8 @@ func New(cfg Config) *Proxy {
 	p := &Proxy{
 		log: cfg.Log, errorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug), key: cfg.Key,
 		accessLog: accessLog{out: cfg.AccessLog}, passwords: htpasswd.NewChecker(), dial: newResolvers().provide(dial), intN: rand.IntN,
-		certificates: cfg.Certificates, recorded: quota.New(maxAllRecorded), http2: http2Pool{slots: quota.New(maxIdleHTTP2)},
+		certificates: cfg.Certificates, recorded: quota.New(maxAllRecorded),
+		http2:   http2Pool{slots: quota.New(maxIdleHTTP2), stuck: quota.New(maxStuckUploads)},
 		mirrors: mirrors{slots: quota.New(maxMirrored), cancels: map[*http.Request]context.CancelFunc{}},
 		wait:    waits{connect: connectTimeout, handshake: handshakeTimeout, auth: authTimeout},
 	}

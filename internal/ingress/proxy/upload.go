@@ -76,7 +76,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	n, err := b.from.Read(p)
 	b.timeouts.sending(true)
 	select {
-	case <-b.attemptEnded: // see closeIfUploadRemains
+	case <-b.attemptEnded: // see limitStuckUpload
 		return 0, errClientBody
 	default:
 		b.atClient.Store(false)
