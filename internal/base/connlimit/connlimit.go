@@ -31,7 +31,7 @@ type Pool struct {
 // Listener is like the function Listener. In addition, if a new connection brings the pool above total, the listener with
 // the most connections closes one. A flood at one listener therefore does not lock the clients of another out.
 func (p *Pool) Listener(l net.Listener, limit, total int) net.Listener {
-	return &listener{Listener: l, pool: p, limit: limit, total: total, conns: map[*conn]bool{}}
+	return &listener{Listener: l, pool: p, limit: limit, total: total, conns: map[netip.Addr]map[*conn]bool{}}
 }
 
 type listener struct {
@@ -41,8 +41,9 @@ type listener struct {
 	clock        atomic.Uint64 // orders the activity of connections
 
 	// These are guarded by pool.mu.
-	conns   map[*conn]bool
+	conns   map[netip.Addr]map[*conn]bool
 	clients Tally
+	open    int
 }
 
 type conn struct {
@@ -90,17 +91,21 @@ func (l *listener) add(c *conn) (excess *conn) {
 	if p.busy == nil {
 		p.busy = map[*listener]bool{}
 	}
-	l.conns[c] = true
+	if l.conns[c.client] == nil {
+		l.conns[c.client] = map[*conn]bool{}
+	}
+	l.conns[c.client][c] = true
+	l.open++
 	l.clients.Add(c.client, 1)
 	p.busy[l] = true
 	p.open++
-	if len(l.conns) <= l.limit && p.open <= l.total {
+	if l.open <= l.limit && p.open <= l.total {
 		return nil
 	}
 	fullest := l
 	for other := range p.busy {
 		// A tie goes against another listener. Otherwise one connection at each of many listeners would lock out the rest.
-		if len(l.conns) <= l.limit && other != l && len(other.conns) >= len(fullest.conns) {
+		if l.open <= l.limit && other != l && other.open >= fullest.open {
 			fullest = other
 		}
 	}
@@ -112,12 +117,19 @@ func (l *listener) add(c *conn) (excess *conn) {
 // quietestLocked returns the quietest connection of the clients with the most connections.
 func (l *listener) quietestLocked() (excess *conn) {
 	var most Load
-	for c := range l.conns {
-		load := l.clients.Of(c.client)
-		order := load.Compare(most)
-		if order > 0 || order == 0 && c.active.Load() < excess.active.Load() {
+	for client, conns := range l.conns {
+		load := l.clients.Of(client)
+		switch load.Compare(most) {
+		case -1:
+			continue
+		case 1:
 			most = load
-			excess = c
+			excess = nil
+		}
+		for c := range conns {
+			if excess == nil || c.active.Load() < excess.active.Load() {
+				excess = c
+			}
 		}
 	}
 	return excess
@@ -153,13 +165,18 @@ func (c *conn) Close() error {
 
 func (c *conn) removeLocked() {
 	l := c.l
-	if !l.conns[c] {
+	conns := l.conns[c.client]
+	if !conns[c] {
 		return
 	}
+	l.open--
 	l.pool.open--
-	delete(l.conns, c)
+	delete(conns, c)
+	if len(conns) == 0 {
+		delete(l.conns, c.client)
+	}
 	l.clients.Add(c.client, -1)
-	if len(l.conns) == 0 {
+	if l.open == 0 {
 		delete(l.pool.busy, l)
 	}
 }
