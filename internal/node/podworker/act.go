@@ -87,6 +87,9 @@ func (w *Worker) act(ctx context.Context, s step) error {
 // rest happens in the background, so the worker can still serve log requests.
 func (w *Worker) tearDown(ctx context.Context) error {
 	p := w.record
+	if w.memory.inVolumes && p.pod.DeletionTimestamp == nil { // the report below ends the pod's charge to its quota
+		w.ended.add(w.Freed(), w.memory)
+	}
 	if w.endedLogs != nil {
 		w.endedLogs.Ended(w.files.logDir, p.pod, w.reporter.updateStatus(p), p.state.orphan || p.pod.DeletionTimestamp != nil)
 	}

@@ -72,12 +72,5 @@ func (o *orphanMounts) check(namespace string) error {
 }
 
 func (o *orphanMounts) pruneLocked() {
-	maps.DeleteFunc(o.pods, func(done <-chan struct{}, _ podMounts) bool {
-		select {
-		case <-done:
-			return true
-		default:
-			return false
-		}
-	})
+	maps.DeleteFunc(o.pods, func(done <-chan struct{}, _ podMounts) bool { return isClosed(done) })
 }

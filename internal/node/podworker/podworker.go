@@ -129,6 +129,7 @@ type Node struct {
 	copying keyed.Locks
 
 	orphans orphanMounts
+	ended   endedMemory
 }
 
 // Cluster provides what a pod's files and environment contain.

@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,6 +73,7 @@ func volumeNames(list ...*corev1.Container) map[string]bool {
 // podVolumes sets up a pod's volumes.
 type podVolumes struct {
 	orphans       *orphanMounts
+	ended         *endedMemory
 	store         Volumes
 	cluster       Cluster
 	token         TokenSource
@@ -137,13 +139,13 @@ func countMounts(pod *corev1.Pod) int {
 	return count
 }
 
-// checkRoom returns an error if the node's mount table has no room for a new pod.
+// checkRoom returns an error if a new pod has no room in the node's mount table, or must wait for the memory of former pods.
 func (v *podVolumes) checkRoom(pod *corev1.Pod) error {
 	if count := countMounts(pod); count > maxNodeMounts {
 		return fmt.Errorf("the pod has %d volumes and subPaths of configMap, secret, downwardAPI and projected volumes, and the limit is %d; "+
 			"combine them in a projected volume", count, maxNodeMounts)
 	}
-	return v.orphans.check(pod.Namespace)
+	return cmp.Or(v.orphans.check(pod.Namespace), v.ended.check(memoryOf(pod)))
 }
 
 // setUp creates the volumes before the first container starts.

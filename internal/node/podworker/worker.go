@@ -27,6 +27,8 @@ type Worker struct {
 	log       *slog.Logger
 	mounts    podMounts
 	orphans   *orphanMounts
+	memory    podMemory
+	ended     *endedMemory
 
 	halted chan struct{} // closed by Run's goroutine; see Halted
 	freed  chan struct{} // closed by Run's goroutine; see Freed
@@ -116,8 +118,11 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 	w.diskGuard = diskGuard{disks: &n.Disks, tasks: w.tasks, log: w.log}
 	w.mounts = podMounts{namespace: pod.Namespace, count: countMounts(pod)}
 	w.orphans = &n.orphans
+	w.memory = memoryOf(pod)
+	w.ended = &n.ended
 	w.volumes = &podVolumes{
 		orphans:       &n.orphans,
+		ended:         &n.ended,
 		store:         n.Volumes,
 		cluster:       n.Cluster,
 		token:         n.Token,
@@ -225,6 +230,7 @@ type Pending struct{ Reason, Message string }
 func (w *Worker) WantPending(pod *corev1.Pod, why Pending) {
 	if pod == nil {
 		w.orphans.add(w.Freed(), w.mounts)
+		w.ended.add(w.Freed(), w.memory)
 	}
 	w.mail.post(func(c *changes) { c.desired = &desired{pod: pod, pending: why} })
 }
