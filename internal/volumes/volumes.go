@@ -189,8 +189,25 @@ func (s *Store) Remove(ctx context.Context, podID string) error {
 	return nil
 }
 
+// FreeMemory discards a pod's volumes in memory. The pod's containers must have ended for good. Unlike Remove, it deletes no
+// file on disk and calls no driver, so it is fast.
+func (s *Store) FreeMemory(podID string) error {
+	if err := beneath.Check(podID); err != nil {
+		return fmt.Errorf("pod id %w", err)
+	}
+	return s.unmountOwn(podID)
+}
+
 // removeOwn removes the volumes that end with a pod.
 func (s *Store) removeOwn(podID string) error {
+	if err := s.unmountOwn(podID); err != nil {
+		return err
+	}
+	return filetree.Remove(s.pod(podID))
+}
+
+// unmountOwn unmounts the volumes that end with a pod, and everything inside them.
+func (s *Store) unmountOwn(podID string) error {
 	dir := s.pod(podID)
 	if _, err := os.Lstat(dir); errors.Is(err, os.ErrNotExist) {
 		return s.layout.unmountEmptyDirs(podID, isDeleted) // any other mount may be a kubelet's
@@ -200,10 +217,7 @@ func (s *Store) removeOwn(podID string) error {
 	if err := s.layout.unmountEmptyDirs(podID, func(string) bool { return true }); err != nil {
 		return err
 	}
-	if err := mounts.Detach(dir); err != nil {
-		return err
-	}
-	return filetree.Remove(dir)
+	return mounts.Detach(dir)
 }
 
 // List returns the ids of the pods with volumes here, sorted. They include each leftoverID.

@@ -352,6 +352,38 @@ func TestMemoryAndGroups(t *testing.T) {
 	}
 }
 
+func TestFreeMemoryLeavesFilesOnDisk(t *testing.T) {
+	testkit.NeedsRoot(t)
+	s := open(t)
+	paths, err := s.Apply(t.Context(), Config{User: User{PodID: "pod-1"}, Volumes: []Volume{
+		{Name: "memory", Empty: &Empty{Memory: true}}, {Name: "disk", Empty: &Empty{}},
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := s.Remove(t.Context(), "pod-1"); err != nil {
+			t.Error(err)
+		}
+	})
+	for _, dir := range paths {
+		if err := os.WriteFile(filepath.Join(dir, "file"), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := errors.Join(s.FreeMemory("pod-1"), s.FreeMemory("pod-without-volumes")); err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]bool{"memory": false, "disk": true} {
+		if _, err := os.Stat(filepath.Join(paths[name], "file")); (err == nil) != want {
+			t.Errorf("the file in the volume %s: %v, want it to exist: %v", name, err, want)
+		}
+	}
+	if points, err := mounts.Below(s.pod("pod-1"), s.layout.pod("pod-1")); err != nil || len(points) > 0 {
+		t.Errorf("mounts remain: %v, %v", points, err)
+	}
+}
+
 // TestRemoveStopsAtMounts checks that mounts inside a volume, by a container or for a subPath, are
 // unmounted without deleting their contents.
 func TestRemoveStopsAtMounts(t *testing.T) {

@@ -87,9 +87,6 @@ func (w *Worker) act(ctx context.Context, s step) error {
 // rest happens in the background, so the worker can still serve log requests.
 func (w *Worker) tearDown(ctx context.Context) error {
 	p := w.record
-	if w.memory.inVolumes && p.pod.DeletionTimestamp == nil { // the report below ends the pod's charge to its quota
-		w.ended.add(w.Freed(), w.memory)
-	}
 	if w.endedLogs != nil {
 		w.endedLogs.Ended(w.files.logDir, p.pod, w.reporter.updateStatus(p), p.state.orphan || p.pod.DeletionTimestamp != nil)
 	}
@@ -119,6 +116,7 @@ func (w *Worker) removeResources(ctx context.Context, pod *corev1.Pod) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	uid := string(pod.UID)
+	w.reporter.freeMemory(pod) // first, because removing the containers' files can take minutes
 	if err := w.sandbox.remove(ctx, uid, pod.Spec.HostNetwork); err != nil {
 		return err
 	}

@@ -300,4 +300,5 @@ func (f fakeVolumes) Mountpoint(volume, path, source, sub string) error { return
 func (f fakeVolumes) PrepareSubPath(volume, sub string) (int, error) {
 	return strings.Count(sub, "/") + 1, nil
 }
+func (f fakeVolumes) FreeMemory(string) error              { return nil }
 func (f fakeVolumes) Remove(context.Context, string) error { return nil }

@@ -3,7 +3,6 @@ package podworker
 import (
 	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -15,7 +14,7 @@ import (
 // processesEndWithin is how long the processes of a pod that was deleted by force are expected to last. It is well above maxBusy.
 const processesEndWithin = 30 * time.Second
 
-// endedMemory has the pods that still hold memory, although no quota counts them: they have ended, or were deleted by force. The new pods
+// endedMemory has the pods that still hold memory, although no quota counts them because they were deleted by force. The new pods
 // of their namespace wait for that memory. Otherwise a tenant could multiply its quota by replacing pods faster than the node removes them.
 // Only pods with a memory limit matter, because a quota on memory admits no others.
 //
@@ -28,7 +27,7 @@ type endedMemory struct {
 
 type endedPod struct {
 	namespace, name string
-	// until ends the wait. A pod that takes longer waits for a driver or a server, which the namespace may have to replace with a new pod.
+	// until ends the wait. A pod that takes longer has freed its memory, and waits for the disk, a driver or a server.
 	until time.Time
 }
 
@@ -36,30 +35,16 @@ type endedPod struct {
 type podMemory struct {
 	namespace, name string
 	limited         bool
-	// inVolumes means that the memory can outlast the pod's processes.
-	inVolumes bool
 }
 
 func memoryOf(pod *corev1.Pod) podMemory {
-	inMemory := func(v corev1.Volume) bool {
-		return v.EmptyDir != nil && v.EmptyDir.Medium == corev1.StorageMediumMemory
-	}
-	return podMemory{
-		namespace: pod.Namespace,
-		name:      pod.Name,
-		limited:   podLimits(pod).Memory > 0,
-		inVolumes: slices.ContainsFunc(pod.Spec.Volumes, inMemory),
-	}
+	return podMemory{namespace: pod.Namespace, name: pod.Name, limited: podLimits(pod).Memory > 0}
 }
 
 // add counts a pod until freed is closed. A second call for the pod does not prolong the wait.
 func (e *endedMemory) add(freed <-chan struct{}, m podMemory) {
 	if !m.limited {
 		return
-	}
-	within := processesEndWithin
-	if m.inVolumes {
-		within = orphanCountsFor
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -68,7 +53,7 @@ func (e *endedMemory) add(freed <-chan struct{}, m podMemory) {
 		e.pods = map[<-chan struct{}]endedPod{}
 	}
 	if _, known := e.pods[freed]; !known {
-		e.pods[freed] = endedPod{namespace: m.namespace, name: m.name, until: time.Now().Add(within)}
+		e.pods[freed] = endedPod{namespace: m.namespace, name: m.name, until: time.Now().Add(processesEndWithin)}
 	}
 }
 

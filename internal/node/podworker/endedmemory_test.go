@@ -2,12 +2,17 @@ package podworker
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/runtime"
 )
 
 // limitedPod returns a pod with a memory limit, whose container runs a program of the bed.
@@ -55,40 +60,74 @@ func (stuckVolumes) Remove(ctx context.Context, _ string) error {
 }
 
 func TestWaitForTheMemoryOfAFormerPodIsLimited(t *testing.T) {
-	inMemory := corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory}}
-	onDisk := corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}
+	inBubble(t, func(b *bed) {
+		b.node.Volumes = stuckVolumes{b.node.Volumes}
+		w := b.run(limitedPod("eve", "old", "serve"))
+		time.Sleep(time.Second)
+		w.Want(nil)
+		next := limitedPod("eve", "next", "serve")
+		b.run(next)
+		time.Sleep(processesEndWithin - time.Second)
+		if b.hasStarted(next) {
+			t.Error("the next pod has not waited")
+		}
+		time.Sleep(processesEndWithin)
+		if !b.hasStarted(next) {
+			t.Error("the next pod still waits")
+		}
+	})
+}
+
+// memoryVolumes records whether the volumes in memory have been discarded.
+type memoryVolumes struct {
+	Volumes
+	freed *atomic.Bool
+}
+
+func (v memoryVolumes) FreeMemory(string) error {
+	v.freed.Store(true)
+	return nil
+}
+
+// slowRemoval never finishes removing the files of containers.
+type slowRemoval struct{ runtime.Runtime }
+
+func (slowRemoval) RemoveSandbox(ctx context.Context, _ string) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestVolumesInMemoryEndWithTheChargeToTheQuota(t *testing.T) {
+	deleted := func(w *Worker, p *corev1.Pod) {
+		p = p.DeepCopy()
+		p.DeletionTimestamp = new(metav1.Now())
+		p.DeletionGracePeriodSeconds = new(int64(1))
+		w.Want(p)
+	}
 	for _, tt := range []struct {
-		name    string
-		volume  corev1.VolumeSource
-		deleted bool // otherwise the pod ends by itself
-		want    time.Duration
+		name, program string
+		end           func(*Worker, *corev1.Pod)
 	}{
-		{"ended, with a volume on disk", onDisk, false, 0},
-		{"ended, with a volume in memory", inMemory, false, orphanCountsFor},
-		{"deleted, with a volume on disk", onDisk, true, processesEndWithin},
-		{"deleted, with a volume in memory", inMemory, true, orphanCountsFor},
+		{"completed", "true", func(*Worker, *corev1.Pod) {}},
+		{"deleted", "deaf", deleted},
+		{"deleted by force", "deaf", func(w *Worker, _ *corev1.Pod) { w.Want(nil) }},
 	} {
 		inBubble(t, func(b *bed) {
-			b.node.Volumes = stuckVolumes{b.node.Volumes}
-			old := limitedPod("eve", "old", "true")
-			if tt.deleted {
-				old = limitedPod("eve", "old", "serve")
+			var freed atomic.Bool
+			b.node.Volumes = memoryVolumes{Volumes: b.node.Volumes, freed: &freed}
+			b.node.Runtime = slowRemoval{b.node.Runtime}
+			b.node.Report = func(_ *corev1.Pod, status *corev1.PodStatus, _ bool) {
+				if ended := podstate.TerminalPhase(status.Phase); ended != freed.Load() {
+					t.Errorf("%s: the phase is %s, and the memory is free: %v", tt.name, status.Phase, !ended)
+				}
 			}
-			old.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: tt.volume}}
-			w := b.run(old)
+			pod := limitedPod("eve", "old", tt.program)
+			w := b.run(pod)
 			time.Sleep(time.Second)
-			if tt.deleted {
-				w.Want(nil)
-			}
-			next := limitedPod("eve", "next", "serve")
-			b.run(next)
-			began := time.Now()
-			for time.Sleep(time.Second); !b.hasStarted(next) && time.Since(began) < time.Hour; {
-				time.Sleep(time.Second)
-			}
-			const backOff = 32 * time.Second
-			if waited := time.Since(began); waited < tt.want-time.Second || waited > min(tt.want+backOff, 2*tt.want+time.Second) {
-				t.Errorf("%s: the next pod has waited for %v, want about %v", tt.name, waited, tt.want)
+			tt.end(w, pod)
+			time.Sleep(processesEndWithin / 2)
+			if !freed.Load() {
+				t.Errorf("%s: the memory waits for the removal of the containers' files", tt.name)
 			}
 		})
 	}

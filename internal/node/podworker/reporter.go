@@ -22,6 +22,7 @@ type reporter struct {
 	pending       func(pod *corev1.Pod) bool                                       // see Node.Pending
 	nodeAddresses []netip.Addr
 	devices       podDevices
+	volumes       *podVolumes
 	metrics       *Metrics
 	log           *slog.Logger
 
@@ -51,13 +52,23 @@ func (r *reporter) report(p *podRecord) {
 	r.measureStart(p.pod, st.Phase)
 	r.reported = st
 	r.final = end
-	// Before the report, after which the scheduler counts the devices as free.
+	// Before the report, after which the scheduler and the quotas count the pod's devices and memory as free.
 	if podstate.TerminalPhase(st.Phase) {
+		if !p.state.anyRunning() && !p.state.cleaned {
+			r.freeMemory(p.pod)
+		}
 		if err := r.devices.unassign(); err != nil {
 			r.log.Warn("free devices failed", "err", err)
 		}
 	}
 	r.send(p.pod, st, end)
+}
+
+// freeMemory discards an ended pod's volumes in memory. After a failure, the removal of the volumes tries again.
+func (r *reporter) freeMemory(pod *corev1.Pod) {
+	if err := r.volumes.freeMemory(string(pod.UID)); err != nil {
+		r.log.Warn("free memory of volumes failed", "err", err)
+	}
 }
 
 // save saves a status if it has changed. The status of an ended pod survives a power failure, so that the pod does not run again.

@@ -33,6 +33,8 @@ type Volumes interface {
 	Mountpoint(volume, path, source, sub string) error
 	// Fill copies files into a volume if it is empty, and returns their number.
 	Fill(ctx context.Context, f volumes.Fill) (int, error)
+	// FreeMemory discards a pod's volumes in memory. It is fast, and it is no error if there are none.
+	FreeMemory(podID string) error
 	// Remove removes a pod's volumes; it is no error if there are none.
 	Remove(ctx context.Context, podID string) error
 }
@@ -268,6 +270,14 @@ func (v *podVolumes) remove(ctx context.Context, uid string) error {
 		return nil
 	}
 	return v.store.Remove(ctx, uid)
+}
+
+// freeMemory discards the volumes in memory of a pod whose containers have ended for good. It may run in the background.
+func (v *podVolumes) freeMemory(uid string) error {
+	if v.store == nil {
+		return nil
+	}
+	return v.store.FreeMemory(uid)
 }
 
 // mountStep returns the kubelet's name for the step that failed.

@@ -165,6 +165,7 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		pending:       n.Pending,
 		nodeAddresses: n.Addresses,
 		devices:       w.devices,
+		volumes:       w.volumes,
 		metrics:       n.Metrics,
 		log:           w.log,
 		arrived:       time.Now(),
