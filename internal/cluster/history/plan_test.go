@@ -364,6 +364,7 @@ func TestPlanForNamespace(t *testing.T) {
 	quota := applied("resourcequotas", "metadata: {name: quota}")
 	onNFS := changed(func(v *corev1.PersistentVolume) { v.Spec.CSI.Driver = "nfs.example.com" })
 	paused := edited("deployments.apps", "db", func(d *appsv1.Deployment) { d.Spec.Paused = true })
+	labelled := edited("namespaces", "shop", func(n *corev1.Namespace) { n.Labels = map[string]string{"claims": "one-pod"} })
 	lostTwice := all(lost, namespaceCreated, deployed("data"), backup(), namespaceLost)
 	checkPlans(t, []planCase{
 		{"the order of objects", all(quota, granted, inUse(true), lost), missing, "data=1@n1 +shop +login +quota +jane +db", ""},
@@ -402,6 +403,7 @@ func TestPlanForNamespace(t *testing.T) {
 		{"a former namespace", all(lost, namespaceCreated, deployed("data")), missing, asks, "former namespace"},
 		{"its last backup", all(lost, namespaceCreated), last, asks, "former namespace"},
 		{"its point by the ID", all(lost, namespaceCreated), namespaceTo("00000001"), "data=1@n1 +login +db", ""},
+		{"its labels", all(labelled, lost, namespaceCreated), namespaceTo("00000001"), "data=1@n1 +login +db", "the labels claims=one-pod"},
 		{"the successor may have other passwords", lostTwice, missing, asks, "several namespaces"},
 		{"the predecessor by the ID", lostTwice, namespaceTo("00000001"), everything, ""},
 	})

@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -153,23 +154,34 @@ func planObjects(ctx context.Context, p *planner) error {
 		p.plan.Source = restorerecord.Source{}
 		return nil
 	}
-	return checkPodSecurity(p)
+	return checkNamespaceLabels(p)
 }
 
-// checkPodSecurity refuses to bring objects into a namespace that was created again without its level of Pod Security. Workloads
+// checkNamespaceLabels refuses to bring objects into a namespace that was created again without its level of Pod Security. Workloads
 // whose pods that level has refused would start, and users who return with their rights could become root.
-func checkPodSecurity(p *planner) error {
+// It warns about other missing labels, because policies select namespaces by label.
+func checkNamespaceLabels(p *planner) error {
 	const enforce = "pod-security.kubernetes.io/enforce"
 	present := p.State.Lookup(api.Key{Resource: "namespaces", Name: p.Namespace})
 	if present == nil || p.savedNamespace == nil || present.GetUID() == p.savedNamespace.GetUID() {
 		return nil
 	}
-	former := p.savedNamespace.GetLabels()[enforce]
-	if former == "" || former == "privileged" || present.GetLabels()[enforce] != "" {
-		return nil
+	missing := labels.Set{}
+	for key, value := range p.savedNamespace.GetLabels() {
+		if _, ok := present.GetLabels()[key]; !ok {
+			missing[key] = value
+		}
 	}
-	return transfers.Refuse(transfers.Missing, "namespace %s was created again without its Pod Security level: run "+
-		"`wherry label namespace %[1]s %s=%s`, or choose another level, and repeat the command", p.Namespace, enforce, former)
+	former := p.savedNamespace.GetLabels()[enforce]
+	if former != "" && former != "privileged" && present.GetLabels()[enforce] == "" {
+		return transfers.Refuse(transfers.Missing, "namespace %s was created again without its Pod Security level: run "+
+			"`wherry label namespace %[1]s %s=%s`, or choose another level, and repeat the command", p.Namespace, enforce, former)
+	}
+	if len(missing) > 0 {
+		p.ops.Warn("namespace %s was created again without the labels %v, so policies that select these labels do not apply to it: "+
+			"add the labels with `wherry label namespace %[1]s`", p.Namespace, missing)
+	}
+	return nil
 }
 
 // isIncomplete reports whether a controller has created an object anew, without some of its saved fields.
