@@ -59,6 +59,11 @@ func (t *lockTable) lockTwins(ctx context.Context, d Driver, v Persistent) (unlo
 	return t.lock(ctx, v.Driver+"/"+v.Handle) // no volume has a slash in its name
 }
 
+// lockPod keeps a pod's tmpfs from being unmounted while files are written to it. A Secret would otherwise reach the disk.
+func (t *lockTable) lockPod(ctx context.Context, podID string) (unlock func(), err error) {
+	return t.lock(ctx, "/pods/"+podID) // no volume has a slash in its name
+}
+
 // lockFiles waits until no other copy into a volume runs, or ctx ends. Each pod has its own path for the volume.
 func (t *lockTable) lockFiles(ctx context.Context, volume string) (unlock func(), err error) {
 	var st unix.Stat_t

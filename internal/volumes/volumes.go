@@ -154,6 +154,11 @@ func (s *Store) setUpVolume(ctx context.Context, cfg Config, v Volume) (string, 
 		}
 		return dir, s.layout.showEmptyDir(cfg.PodID, v.Name, dir)
 	case v.Files != nil:
+		unlock, err := s.locks.lockPod(ctx, cfg.PodID)
+		if err != nil {
+			return "", err
+		}
+		defer unlock()
 		return dir, v.Files.write(dir, cfg.FSGroup)
 	case v.Persistent != nil:
 		path, err := s.publish(ctx, *v.Persistent, v.Name, cfg.User)
@@ -189,12 +194,17 @@ func (s *Store) Remove(ctx context.Context, podID string) error {
 	return nil
 }
 
-// FreeMemory discards a pod's volumes in memory. The pod's containers must have ended for good. Unlike Remove, it deletes no
-// file on disk and calls no driver, so it is fast.
+// FreeMemory discards a pod's volumes in memory. The pod must be ending for good; a running container keeps its volumes
+// until it exits. Unlike Remove, FreeMemory deletes no file on disk and calls no driver, so it is fast. It may run during Apply.
 func (s *Store) FreeMemory(podID string) error {
 	if err := beneath.Check(podID); err != nil {
 		return fmt.Errorf("pod id %w", err)
 	}
+	unlock, err := s.locks.lockPod(context.Background(), podID)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	return s.unmountOwn(podID)
 }
 

@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/mounts"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func open(t *testing.T) *Store {
@@ -382,6 +384,24 @@ func TestFreeMemoryLeavesFilesOnDisk(t *testing.T) {
 	if points, err := mounts.Below(s.pod("pod-1"), s.layout.pod("pod-1")); err != nil || len(points) > 0 {
 		t.Errorf("mounts remain: %v, %v", points, err)
 	}
+}
+
+func TestFilesAndFreeMemoryExcludeEachOther(t *testing.T) {
+	s := open(t)
+	faketime.Test(t, func(t *testing.T) {
+		unlock, err := s.locks.lockPod(t.Context(), "pod-1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer unlock()
+		_, err = s.Apply(t.Context(), Config{User: User{PodID: "pod-1"}, Volumes: []Volume{{Name: "s", Files: files("token", "hush")}}})
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Apply has not waited: %v", err)
+		}
+		if err := s.FreeMemory("pod-1"); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("FreeMemory has not waited: %v", err)
+		}
+	})
 }
 
 // TestRemoveStopsAtMounts checks that mounts inside a volume, by a container or for a subPath, are

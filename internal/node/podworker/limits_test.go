@@ -140,17 +140,22 @@ func TestBusyWorkerKeepsNoEndedPodRunning(t *testing.T) {
 		{"eviction", func(w *Worker) { w.Evict(Eviction{}) }},
 	} {
 		inBubble(t, func(b *bed) {
+			var freed atomic.Bool
+			b.node.Volumes = memoryVolumes{Volumes: b.node.Volumes, freed: &freed}
 			b.hook = func(rt runtime.Runtime) runtime.Runtime { return stuckRuntime{rt, new(atomic.Bool)} }
 			b.restart()
 			w := b.run(podOf(corev1.RestartPolicyAlways, con("hog", "deaf"), con("stuck", "serve")))
 			time.Sleep(maxBusy + time.Second)
-			if b.had("killed hog") {
-				t.Errorf("%s: the pod was killed before its end", tt.name)
+			if b.had("killed hog") || freed.Load() {
+				t.Errorf("%s: the pod was killed, or has lost its volumes, before its end", tt.name)
 			}
 			tt.end(w)
 			time.Sleep(maxBusy + time.Second)
 			if !b.had("killed hog") {
 				t.Errorf("%s: the pod still runs", tt.name)
+			}
+			if !freed.Load() {
+				t.Errorf("%s: the pod still has its volumes in memory", tt.name)
 			}
 		})
 	}

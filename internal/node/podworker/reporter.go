@@ -55,7 +55,7 @@ func (r *reporter) report(p *podRecord) {
 	// Before the report, after which the scheduler and the quotas count the pod's devices and memory as free.
 	if podstate.TerminalPhase(st.Phase) {
 		if !p.state.anyRunning() && !p.state.cleaned {
-			r.freeMemory(p.pod)
+			r.freeMemory(string(p.pod.UID))
 		}
 		if err := r.devices.unassign(); err != nil {
 			r.log.Warn("free devices failed", "err", err)
@@ -65,8 +65,9 @@ func (r *reporter) report(p *podRecord) {
 }
 
 // freeMemory discards an ended pod's volumes in memory. After a failure, the removal of the volumes tries again.
-func (r *reporter) freeMemory(pod *corev1.Pod) {
-	if err := r.volumes.freeMemory(string(pod.UID)); err != nil {
+// It may run in the background.
+func (r *reporter) freeMemory(uid string) {
+	if err := r.volumes.freeMemory(uid); err != nil {
 		r.log.Warn("free memory of volumes failed", "err", err)
 	}
 }

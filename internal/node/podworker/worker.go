@@ -334,6 +334,7 @@ func (w *Worker) killIfBusy(ctx context.Context, uid string) {
 		if !w.mail.hasUnreadEnd() {
 			continue
 		}
+		w.reporter.freeMemory(uid) // first, because the kill also removes the containers' files
 		if err := w.sandbox.kill(ctx, uid); err != nil {
 			faults.Unlisted(w.log).Warn("kill the pod of a busy worker failed", "err", err)
 		}
