@@ -157,7 +157,7 @@ func TestHostsThatNeedAnEntry(t *testing.T) {
 	for address, want := range map[string]bool{
 		"10.1.2.4": true, "192.168.1.9": true, "fd00::1": true, "203.0.113.1": true, "169.254.7.7": true,
 		"127.0.0.1": false, "127.8.0.1": false, "::1": false, "::ffff:127.0.0.1": false, "0.0.0.0": false, "::": false, "localhost": false,
-		"169.254.169.254": false, "fe80::1%eth0": false, "fd00:ec2::254": false, "100.100.100.200": false, "224.0.0.1": false,
+		"169.254.169.254": false, "fe80::1%eth0": false, "fd00:ec2::254": false, "100.100.100.200": false, "224.0.0.1": false, "": false,
 	} {
 		if err := c.checkAddress(address, address); (err == nil) != want {
 			t.Errorf("%s: %v", address, err)

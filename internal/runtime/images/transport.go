@@ -111,7 +111,7 @@ func (c *client) checkAddress(host, address string) error {
 	}
 	a, err := netip.ParseAddr(address)
 	localIP := err == nil && isLocal(a)
-	if address == "localhost" || localIP {
+	if address == "" || address == "localhost" || localIP { // the dialer takes an empty host for this machine
 		return fmt.Errorf("%s has the loopback or link-local address %s, which is %w: list this host in the setting registries",
 			host, address, errForbidden)
 	}
