@@ -178,7 +178,7 @@ func (s Images) VerifyImages(ctx context.Context, r *internalv1.NodeVerifyImages
 			return nil, s.failed(err)
 		}
 		if damaged {
-			s.Log.Warn("image was damaged; check the disk", "image", img.PinnedName(), "repaired", err == nil)
+			s.Log.Warn("image was damaged; check the disk", "image", img.ID, "tags", img.RepoTags, "repaired", err == nil)
 		}
 		out.Images = append(out.Images, v)
 	}

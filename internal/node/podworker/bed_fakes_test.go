@@ -67,7 +67,7 @@ type fakeImages struct {
 	pulls    int
 	// private maps an image to the password that it needs; ran maps templates to their images.
 	private map[string]string
-	ran     map[string]images.Image
+	ran     map[images.Template]images.Image
 	version string // of the images that pulls bring
 }
 
@@ -97,14 +97,14 @@ func (f *fakeImages) Permits(img images.Image, auths ...images.Auth) bool {
 	return !private || slices.ContainsFunc(auths, func(a images.Auth) bool { return a.Password == password })
 }
 
-func (f *fakeImages) Remember(template string, img images.Image) error {
+func (f *fakeImages) Remember(template images.Template, img images.Image) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ran[template] = img
 	return nil
 }
 
-func (f *fakeImages) Remembered(template string) (images.Image, bool) {
+func (f *fakeImages) Remembered(template images.Template) (images.Image, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	img, ok := f.ran[template]

@@ -62,7 +62,7 @@ func newBed(t *testing.T, dir string) *bed {
 	b := &bed{
 		t: t, began: time.Now(), seen: map[string][]string{}, last: map[string]*corev1.PodStatus{}, gone: map[string]bool{},
 		net:  &fakeNetwork{pods: map[string]bool{}},
-		imgs: &fakeImages{have: map[string]bool{"img": true, "img2": true}, ran: map[string]images.Image{}},
+		imgs: &fakeImages{have: map[string]bool{"img": true, "img2": true}, ran: map[images.Template]images.Image{}},
 		cl:   &fakeCluster{maps: map[string]*corev1.ConfigMap{}, secrets: map[string]*corev1.Secret{}},
 	}
 	b.host = fakeruntime.NewHost(programs(b))

@@ -266,7 +266,7 @@ func (l *puller) fallback(p *podRecord, c *container, pullErr error) (_ images.I
 		return images.Image{}, "", false
 	}
 	event = fmt.Sprintf("Container image %q, as it ran on this machine before (%s), is used %s",
-		ref, img.PinnedName(), shortCopy(because(pullErr)))
+		ref, img.PinnedName(p.spec(c.name).Image), shortCopy(because(pullErr)))
 	return img, event, true
 }
 

@@ -81,14 +81,14 @@ func PullSecrets(find FindSecret, pod *corev1.Pod) (logins []images.Auth, proble
 // template identifies the containers that get the same image from a registry, such as those of a
 // Deployment's pods. It has the UIDs of the pull secrets, so that a pod cannot inherit an image by using
 // the names of another pod's Secrets.
-func template(cluster Cluster, pod *corev1.Pod, spec *corev1.Container) string {
-	parts := []string{pod.Namespace, spec.Name, spec.Image}
+func template(cluster Cluster, pod *corev1.Pod, spec *corev1.Container) images.Template {
+	parts := []string{spec.Name, spec.Image}
 	for _, ref := range usedPullSecrets(pod) {
 		if s, ok := cluster.Secret(pod.Namespace, ref.Name); ok {
 			parts = append(parts, string(s.UID))
 		}
 	}
-	return fmt.Sprintf("%q", parts)
+	return images.Template{Owner: pod.Namespace, Text: fmt.Sprintf("%q", parts)}
 }
 
 // Logins returns the logins for registries in a Secret. With an error, it returns those that are well-formed.

@@ -47,8 +47,8 @@ type Images interface {
 	// Permits reports whether a pod with the logins may use an image without asking its registry.
 	Permits(img images.Image, auth ...images.Auth) bool
 	// Remember records the image that the pods of a template run, and Remembered returns it.
-	Remember(template string, img images.Image) error
-	Remembered(template string) (images.Image, bool)
+	Remember(template images.Template, img images.Image) error
+	Remembered(template images.Template) (images.Image, bool)
 }
 
 // Cgroups measures what limits must take into account.

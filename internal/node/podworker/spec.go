@@ -184,7 +184,7 @@ func (b configBuilder) container(
 		Env:     env.list(),
 		Labels: map[string]string{
 			labelImage:       spec.Image,
-			labelImageID:     img.PinnedName(),
+			labelImageID:     img.PinnedName(spec.Image),
 			labelImageConfig: img.ID,
 		},
 		TTY:       spec.TTY,

@@ -29,7 +29,7 @@ func TestGoldenSpecs(t *testing.T) {
 		t.Fatalf("no pods: %v", err)
 	}
 	img := images.Image{
-		ID: "sha256:1", RepoDigests: []string{"example.test/img@sha256:2"}, Layers: []string{"/layers/b", "/layers/a"},
+		ID: "sha256:1", RepoDigests: []string{"docker.io/library/img@sha256:2"}, Layers: []string{"/layers/b", "/layers/a"},
 		Config: images.ContainerConfig{Entrypoint: []string{"/entry"}, Cmd: []string{"cmd"}, Env: []string{"IMG=i"}, WorkingDir: "/img",
 			User: "web:web", StopSignal: "SIGQUIT"},
 	}

@@ -4,10 +4,14 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 )
 
-// maxProofs limits the logins, and the templates, that an image's record holds. The oldest are dropped.
+// maxProofs limits the logins that an image's record holds. The oldest are dropped.
 const maxProofs = 128
+
+// maxTemplates limits the templates that an image's record holds.
+const maxTemplates = 128
 
 // access returns the registries' settings and all logins of a pod that has creds, in the order in which
 // they are tried.
@@ -72,21 +76,54 @@ func newest(list, entries []string) []string {
 	return list[max(0, len(list)-maxProofs):]
 }
 
+// Template identifies containers that get the same image, such as those of a Deployment's pods.
+type Template struct {
+	// Owner is the containers' namespace.
+	Owner string
+	// Text is any text that tells the owner's templates apart.
+	Text string
+}
+
+// key returns the template's entry in a record.
+func (t Template) key() string { return t.Owner + "/" + digestOf([]byte(t.Text)) }
+
+func ownerOfKey(key string) string {
+	owner, _, _ := strings.Cut(key, "/")
+	return owner
+}
+
 // remember makes the image with an ID the only one that has a template.
-func (all records) remember(template, id string) {
-	key := []string{digestOf([]byte(template))}
+func (all records) remember(t Template, id string) {
+	key := t.key()
 	for _, r := range all {
 		c := *r
-		c.Templates = without(r.Templates, key)
+		c.Templates = without(r.Templates, []string{key})
 		if r.ID == id {
-			c.Templates = newest(c.Templates, key)
+			c.Templates = limitTemplates(append(c.Templates, key))
 		}
 		all[r.ID] = &c
 	}
 }
 
+// limitTemplates makes room in a list that has one key too many. The owner with the most keys loses its oldest, so that a
+// namespace with many templates displaces none of another namespace.
+func limitTemplates(keys []string) []string {
+	if len(keys) <= maxTemplates {
+		return keys
+	}
+	counts := map[string]int{}
+	most := 0
+	for _, key := range keys {
+		owner := ownerOfKey(key)
+		counts[owner]++
+		most = max(most, counts[owner])
+	}
+	oldest := slices.IndexFunc(keys, func(key string) bool { return counts[ownerOfKey(key)] == most })
+	return slices.Delete(keys, oldest, oldest+1)
+}
+
 // remembered returns the image that has a template, or nil.
-func (all records) remembered(template string) *record {
-	key := digestOf([]byte(template))
+func (all records) remembered(t Template) *record {
+	key := t.key()
 	return all.findFunc(func(r *record) bool { return slices.Contains(r.Templates, key) })
 }

@@ -73,7 +73,7 @@ func TestImageNeedsTheLoginThatPulledIt(t *testing.T) {
 	if index := must(os.ReadFile(b.disk.path(indexFile)))(t); bytes.Contains(index, []byte(`old`)) {
 		t.Errorf("the index contains the password: %s", index)
 	}
-	for _, ref := range []string{name, img.PinnedName(), img.ID} {
+	for _, ref := range []string{name, img.PinnedName(name), img.ID} {
 		_, err := b.Pull(t.Context(), ref)
 		failsWith(t, err, apierr.ErrUnauthorized, b.host)
 	}
@@ -87,7 +87,7 @@ func TestImageNeedsTheLoginThatPulledIt(t *testing.T) {
 	}
 	permits("after the refusals", false)
 
-	for i, ref := range []string{name, img.PinnedName(), img.ID} {
+	for i, ref := range []string{name, img.PinnedName(name), img.ID} {
 		rotated := login(fmt.Sprint("new", i), "")
 		b.reg.RequireLogin("me", rotated.Password)
 		permits("a new password", false, rotated)
@@ -118,17 +118,20 @@ func TestRemember(t *testing.T) {
 	b.push(t, "app:2", testimage.Spec{Layers: two().Layers[:1]})
 	first := must(b.Pull(t.Context(), b.host+"/app:1"))(t)
 	other := must(b.Pull(t.Context(), b.host+"/app:2"))(t)
-	if err := errors.Join(b.Remember("web", first), b.Remember("dns", first), b.Remember("web", other)); err != nil {
+	web := Template{Owner: "shop", Text: "web"}
+	dns := Template{Owner: "shop", Text: "dns"}
+	foreign := Template{Owner: "eve", Text: "web"}
+	if err := errors.Join(b.Remember(web, first), b.Remember(dns, first), b.Remember(web, other)); err != nil {
 		t.Fatal(err)
 	}
 	b.reopen(t)
-	for template, want := range map[string]string{"web": other.ID, "dns": first.ID, "new": ""} {
+	for template, want := range map[Template]string{web: other.ID, dns: first.ID, foreign: ""} {
 		if got, _ := b.Remembered(template); got.ID != want {
 			t.Errorf("%s: got %q, want %q", template, got.ID, want)
 		}
 	}
 	before := must(os.Stat(b.disk.path(indexFile)))(t)
-	if err := b.Remember("web", other); err != nil || !os.SameFile(before, must(os.Stat(b.disk.path(indexFile)))(t)) {
+	if err := b.Remember(web, other); err != nil || !os.SameFile(before, must(os.Stat(b.disk.path(indexFile)))(t)) {
 		t.Errorf("the index was written again: %v", err)
 	}
 	var list []string
@@ -137,5 +140,19 @@ func TestRemember(t *testing.T) {
 	}
 	if len(list) != maxProofs || !slices.Contains(list, "secret") || slices.Contains(list, "0") {
 		t.Errorf("after many rotations: %v", list)
+	}
+}
+
+func TestNamespaceDisplacesNoTemplateOfAnother(t *testing.T) {
+	all := records{"id": {ID: "id"}}
+	web := Template{Owner: "shop", Text: "web"}
+	all.remember(web, "id")
+	var last Template
+	for i := range 2 * maxTemplates {
+		last = Template{Owner: "eve", Text: fmt.Sprint(i)}
+		all.remember(last, "id")
+	}
+	if keys := all["id"].Templates; len(keys) != maxTemplates || all.remembered(web) == nil || all.remembered(last) == nil {
+		t.Errorf("%d templates are left: %v", len(keys), keys)
 	}
 }

@@ -62,7 +62,7 @@ func TestExportImportRoundTrip(t *testing.T) {
 	c := newBench(t)
 	got := must(c.Import(t.Context(), bytes.NewReader(file.Bytes())))(t)
 	if len(got) != 1 || got[0].ID != img.ID || !slices.Equal(got[0].RepoTags, []string{name}) ||
-		got[0].PinnedName() != b.host+"/app@"+must(pushed.Digest())(t) {
+		got[0].PinnedName(b.host+"/app") != b.host+"/app@"+must(pushed.Digest())(t) {
 		t.Errorf("imported as %+v", got)
 	}
 	var second bytes.Buffer

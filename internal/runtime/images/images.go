@@ -100,13 +100,24 @@ type ContainerConfig struct {
 	ExposedPorts []string `json:"exposedPorts,omitempty"` // 80/tcp, sorted
 }
 
-// PinnedName returns a name that always refers to this image: repository and digest if known, else
-// the ID. Kubernetes shows it as a container's imageID.
-func (i Image) PinnedName() string {
-	if len(i.RepoDigests) > 0 {
-		return i.RepoDigests[0]
+// PinnedName returns a name that always refers to this image: its digest in the repository of ref if known, else its ID.
+// Kubernetes shows that name as a container's imageID. Other repositories do not count, because any pod can pull the same
+// image from a registry of its own.
+func (i Image) PinnedName(ref string) string {
+	for _, name := range i.RepoDigests {
+		if sameRepository(name, ref) {
+			return name
+		}
 	}
 	return i.ID
+}
+
+func sameRepository(a, b string) bool {
+	a, _, _ = strings.Cut(a, "@")
+	b, _, _ = strings.Cut(b, "@")
+	first, errFirst := ParseReference(a)
+	second, errSecond := ParseReference(b)
+	return errFirst == nil && errSecond == nil && first.Name() == second.Name()
 }
 
 // Called reports whether ref, a name or an ID, refers to the image.

@@ -109,7 +109,7 @@ func TestPull(t *testing.T) {
 	}
 	id := must(pushed.ID())(t)
 	digest := must(pushed.Digest())(t)
-	if img.ID != id || !slices.Equal(img.RepoTags, []string{name}) || img.PinnedName() != b.host+"/team/app@"+digest {
+	if img.ID != id || !slices.Equal(img.RepoTags, []string{name}) || img.PinnedName(name) != b.host+"/team/app@"+digest {
 		t.Errorf("got %+v", img)
 	}
 	c := img.Config
@@ -414,6 +414,17 @@ func TestNamesInTheStatusAreLimited(t *testing.T) {
 		img := Image{RepoDigests: strings.Fields(tt.digests), RepoTags: strings.Fields(tt.tags)}
 		if got := strings.Join(img.Names(), " "); got != tt.want {
 			t.Errorf("%s: got the names %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestPinnedNameStaysInItsRepository(t *testing.T) {
+	id := digestOf([]byte("config"))
+	own := "docker.io/library/app@" + digestOf([]byte("own"))
+	img := Image{ID: id, RepoDigests: []string{"a.example/app@" + digestOf([]byte("foreign")), own}}
+	for ref, want := range map[string]string{"app:1": own, own: own, "imported:1": id, id: id} {
+		if got := img.PinnedName(ref); got != want {
+			t.Errorf("%s: got %s, want %s", ref, got, want)
 		}
 	}
 }

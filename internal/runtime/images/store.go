@@ -138,9 +138,9 @@ func (s *Store) Permits(img Image, creds ...Auth) bool {
 	return r != nil && s.cfg.permits(r, creds)
 }
 
-// Remember records that the pods of a template run an image. A template is any text that identifies such
-// pods; it refers to one image at a time. Remember writes only if the image has changed.
-func (s *Store) Remember(template string, img Image) error {
+// Remember records that the pods of a template run an image. A template refers to one image at a time.
+// Remember writes only if the image has changed.
+func (s *Store) Remember(template Template, img Image) error {
 	if last, ok := s.Remembered(template); ok && last.ID == img.ID {
 		return nil
 	}
@@ -152,7 +152,7 @@ func (s *Store) Remember(template string, img Image) error {
 
 // Remembered returns the image that the pods of a template ran last, and reports whether it is still on
 // the node.
-func (s *Store) Remembered(template string) (Image, bool) {
+func (s *Store) Remembered(template Template) (Image, bool) {
 	r := s.catalog.snapshot().remembered(template)
 	if r == nil {
 		return Image{}, false

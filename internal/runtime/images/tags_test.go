@@ -36,7 +36,7 @@ func TestResolveTag(t *testing.T) {
 		}
 	}
 	first := push("a", "a")
-	running := must(b.Pull(t.Context(), name))(t).PinnedName()
+	running := must(b.Pull(t.Context(), name))(t).PinnedName(name)
 	check("unchanged", running, Tag{Digest: first}, 0)
 	second := push("a", "b")
 	check("another platform has changed", running, Tag{Digest: second}, 1)
