@@ -82,6 +82,6 @@ func TestLayerKeepsItsImageWithoutAPin(t *testing.T) {
 		}
 		b.imgs.change(func() { b.imgs.have["older"] = true })
 		b.run(p)
-		b.runs("after the tag has moved", p, "older@sha256:1")
+		b.runs("after the tag has moved", p, "sha256:older")
 	})
 }
