@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -451,7 +452,7 @@ func copyFile(from, to string) error {
 // Mountpoint creates a mount point in a volume of Files, or in a SubPath of such a volume. source, or its part sub, is what
 // will be mounted: a directory or file of the node; "" means a directory. The container runtime cannot
 // create it, because these volumes are mounted read-only. The mount point survives updates of the files.
-func (s *Store) Mountpoint(volume, path, source, sub string) error {
+func (s *Store) Mountpoint(podID, volume, path, source, sub string) error {
 	if !filepath.IsLocal(path) || strings.HasPrefix(path, "..") {
 		return fmt.Errorf(`nothing can be mounted at %q in this volume: the name begins with ".."`, path)
 	}
@@ -471,6 +472,11 @@ func (s *Store) Mountpoint(volume, path, source, sub string) error {
 		}
 		dir = fi.IsDir()
 	}
+	unlock, err := s.locks.lockPod(context.Background(), podID) // place copies the volume's files
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	parts := elements(filepath.Clean(path))
 	for i := range parts {
 		if err := place(volume, strings.Join(parts[:i+1], "/"), dir || i < len(parts)-1); err != nil {

@@ -116,7 +116,7 @@ func (w *Worker) removeResources(ctx context.Context, pod *corev1.Pod) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	uid := string(pod.UID)
-	w.reporter.freeMemory(uid) // first, because removing the containers' files can take minutes
+	w.volumes.freeMemory(uid) // first, because removing the containers' files can take minutes
 	if err := w.sandbox.remove(ctx, uid, pod.Spec.HostNetwork); err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ type endedMemory struct {
 
 type endedPod struct {
 	namespace, name string
-	// until ends the wait. A pod that takes longer has freed its memory, and waits for the disk, a driver or a server.
+	// until ends the wait. A pod that takes longer is assumed to have freed its memory, and to wait for the disk or a driver.
 	until time.Time
 }
 

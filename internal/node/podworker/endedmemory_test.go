@@ -82,10 +82,12 @@ func TestWaitForTheMemoryOfAFormerPodIsLimited(t *testing.T) {
 type memoryVolumes struct {
 	Volumes
 	freed *atomic.Bool
+	takes time.Duration
 }
 
 func (v memoryVolumes) FreeMemory(string) error {
 	v.freed.Store(true)
+	time.Sleep(v.takes)
 	return nil
 }
 

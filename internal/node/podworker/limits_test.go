@@ -141,7 +141,7 @@ func TestBusyWorkerKeepsNoEndedPodRunning(t *testing.T) {
 	} {
 		inBubble(t, func(b *bed) {
 			var freed atomic.Bool
-			b.node.Volumes = memoryVolumes{Volumes: b.node.Volumes, freed: &freed}
+			b.node.Volumes = memoryVolumes{Volumes: b.node.Volumes, freed: &freed, takes: time.Minute}
 			b.hook = func(rt runtime.Runtime) runtime.Runtime { return stuckRuntime{rt, new(atomic.Bool)} }
 			b.restart()
 			w := b.run(podOf(corev1.RestartPolicyAlways, con("hog", "deaf"), con("stuck", "serve")))
@@ -157,6 +157,7 @@ func TestBusyWorkerKeepsNoEndedPodRunning(t *testing.T) {
 			if !freed.Load() {
 				t.Errorf("%s: the pod still has its volumes in memory", tt.name)
 			}
+			time.Sleep(3 * time.Minute) // until every FreeMemory has returned
 		})
 	}
 }

@@ -55,21 +55,13 @@ func (r *reporter) report(p *podRecord) {
 	// Before the report, after which the scheduler and the quotas count the pod's devices and memory as free.
 	if podstate.TerminalPhase(st.Phase) {
 		if !p.state.anyRunning() && !p.state.cleaned {
-			r.freeMemory(string(p.pod.UID))
+			r.volumes.freeMemory(string(p.pod.UID))
 		}
 		if err := r.devices.unassign(); err != nil {
 			r.log.Warn("free devices failed", "err", err)
 		}
 	}
 	r.send(p.pod, st, end)
-}
-
-// freeMemory discards an ended pod's volumes in memory. After a failure, the removal of the volumes tries again.
-// It may run in the background.
-func (r *reporter) freeMemory(uid string) {
-	if err := r.volumes.freeMemory(uid); err != nil {
-		r.log.Warn("free memory of volumes failed", "err", err)
-	}
 }
 
 // save saves a status if it has changed. The status of an ended pod survives a power failure, so that the pod does not run again.

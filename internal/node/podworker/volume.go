@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"sync"
@@ -30,7 +31,7 @@ type Volumes interface {
 	SubPath(ctx context.Context, podID, mount, volume, sub string) (string, error)
 	// Mountpoint creates a mount point in such a volume for source, a file or directory of the
 	// node, or for its part sub; "" means a directory. Updates of the files keep it.
-	Mountpoint(volume, path, source, sub string) error
+	Mountpoint(podID, volume, path, source, sub string) error
 	// Fill copies files into a volume if it is empty, and returns their number.
 	Fill(ctx context.Context, f volumes.Fill) (int, error)
 	// FreeMemory discards a pod's volumes in memory. It is fast, and it is no error if there are none.
@@ -82,6 +83,7 @@ type podVolumes struct {
 	certificates  Certificates
 	nodeAddresses []netip.Addr
 	resizer       resizer
+	log           *slog.Logger
 	// replicated has the names of the pod's volumes that were replicated when they were mounted.
 	replicated map[string]bool
 	// hostPaths has the names of the volumes that are host paths.
@@ -272,12 +274,15 @@ func (v *podVolumes) remove(ctx context.Context, uid string) error {
 	return v.store.Remove(ctx, uid)
 }
 
-// freeMemory discards the volumes in memory of a pod whose containers have ended for good. It may run in the background.
-func (v *podVolumes) freeMemory(uid string) error {
+// freeMemory discards the volumes in memory of a pod that will start no further container. After a failure, remove tries again.
+// It may run in the background.
+func (v *podVolumes) freeMemory(uid string) {
 	if v.store == nil {
-		return nil
+		return
 	}
-	return v.store.FreeMemory(uid)
+	if err := v.store.FreeMemory(uid); err != nil {
+		v.log.Warn("free memory of volumes failed", "err", err)
+	}
 }
 
 // mountStep returns the kubelet's name for the step that failed.

@@ -132,6 +132,7 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		replicated:    map[string]bool{},
 		hostPaths:     map[string]bool{},
 		peakSizes:     map[string]int{},
+		log:           w.log,
 	}
 	configs := configBuilder{
 		journalLogs:   n.JournalLogs,
@@ -334,7 +335,8 @@ func (w *Worker) killIfBusy(ctx context.Context, uid string) {
 		if !w.mail.hasUnreadEnd() {
 			continue
 		}
-		w.reporter.freeMemory(uid) // first, because the kill also removes the containers' files
+		// Side by side, because the volumes may wait for the busy step, and the kill for the removal of the containers' files.
+		w.tasks.group.Go(func() { w.volumes.freeMemory(uid) })
 		if err := w.sandbox.kill(ctx, uid); err != nil {
 			faults.Unlisted(w.log).Warn("kill the pod of a busy worker failed", "err", err)
 		}
