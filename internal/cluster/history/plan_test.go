@@ -403,7 +403,7 @@ func TestPlanForNamespace(t *testing.T) {
 		{"a former namespace", all(lost, namespaceCreated, deployed("data")), missing, asks, "former namespace"},
 		{"its last backup", all(lost, namespaceCreated), last, asks, "former namespace"},
 		{"its point by the ID", all(lost, namespaceCreated), namespaceTo("00000001"), "data=1@n1 +login +db", ""},
-		{"its labels", all(labelled, lost, namespaceCreated), namespaceTo("00000001"), "data=1@n1 +login +db", "the labels claims=one-pod"},
+		{"its labels", all(labelled, lost, namespaceCreated), namespaceTo("00000001"), "data=1@n1 +login +db", "shop claims=one-pod`"},
 		{"the successor may have other passwords", lostTwice, missing, asks, "several namespaces"},
 		{"the predecessor by the ID", lostTwice, namespaceTo("00000001"), everything, ""},
 	})

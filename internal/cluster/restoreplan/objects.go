@@ -6,11 +6,11 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
@@ -166,20 +166,22 @@ func checkNamespaceLabels(p *planner) error {
 	if present == nil || p.savedNamespace == nil || present.GetUID() == p.savedNamespace.GetUID() {
 		return nil
 	}
-	missing := labels.Set{}
+	var missing []string
 	for key, value := range p.savedNamespace.GetLabels() {
-		if _, ok := present.GetLabels()[key]; !ok {
-			missing[key] = value
+		now, exists := present.GetLabels()[key]
+		if !exists || now != value {
+			missing = append(missing, key+"="+value)
 		}
 	}
+	slices.Sort(missing)
 	former := p.savedNamespace.GetLabels()[enforce]
 	if former != "" && former != "privileged" && present.GetLabels()[enforce] == "" {
 		return transfers.Refuse(transfers.Missing, "namespace %s was created again without its Pod Security level: run "+
 			"`wherry label namespace %[1]s %s=%s`, or choose another level, and repeat the command", p.Namespace, enforce, former)
 	}
 	if len(missing) > 0 {
-		p.ops.Warn("namespace %s was created again without the labels %v, so policies that select these labels do not apply to it: "+
-			"add the labels with `wherry label namespace %[1]s`", p.Namespace, missing)
+		p.ops.Warn("namespace %s was created again without some of its labels, so policies that select these labels do not apply to it: "+
+			"if that was not intended, run `wherry label --overwrite namespace %[1]s %s`", p.Namespace, strings.Join(missing, " "))
 	}
 	return nil
 }
