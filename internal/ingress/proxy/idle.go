@@ -104,8 +104,8 @@ func (c *pooledConn) limitStuckUpload(body io.Reader, wrote wake.Signal) {
 	// An upload that waits for its client ends with the client's next byte or connection. It must not count, or any client could end
 	// the requests of others.
 	fromClient, ok := body.(*requestBody)
-	waitsForClient := ok && fromClient.atClient.Load()
-	if len(wrote) > 0 || waitsForClient {
+	endsByItself := ok && fromClient.endsByItself.Load()
+	if len(wrote) > 0 || endsByItself {
 		return
 	}
 	if !c.pool.stuck.Acquire(c.namespace, 1) {

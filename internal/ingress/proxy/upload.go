@@ -59,8 +59,8 @@ type requestBody struct {
 	state    atomic.Int32
 	// attemptEnded is closed when nobody needs the body any more.
 	attemptEnded <-chan struct{}
-	// atClient is true while the upload waits for the client, and once Read has failed because the attempt has ended.
-	atClient atomic.Bool
+	// endsByItself is true if the upload cannot be waiting for the endpoint: Read is waiting for the client, or has failed for good.
+	endsByItself atomic.Bool
 }
 
 // Read implements io.Reader.
@@ -72,14 +72,14 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	u := b.upload
 	u.begun.Store(true)
 	b.timeouts.sending(false) // waiting for the client is not the endpoint's fault
-	b.atClient.Store(true)
+	b.endsByItself.Store(true)
 	n, err := b.from.Read(p)
 	b.timeouts.sending(true)
 	select {
-	case <-b.attemptEnded: // see limitStuckUpload
+	case <-b.attemptEnded: // more data could make the transport wait for the endpoint, after limitStuckUpload has let it pass
 		return 0, errClientBody
 	default:
-		b.atClient.Store(false)
+		b.endsByItself.Store(false)
 	}
 	switch total := u.received.Add(int64(n)); {
 	case b.limit > 0 && total > b.limit:

@@ -101,6 +101,11 @@ func TestRequestsThatNeverEndLockNobodyOut(t *testing.T) {
 			s.release(c.owner)
 		}
 	}
+	for _, c := range append(conns, newcomer) {
+		if load := s.clients.Of(c.owner.client); load.Network != 0 || load.Address != 0 {
+			t.Errorf("%s still has the load %+v", c.owner.client, load)
+		}
+	}
 	if s.all != 0 || s.total != 0 || len(s.conns) > 0 {
 		t.Errorf("%d and %d requests of %d connections remain", s.all, s.total, len(s.conns))
 	}
