@@ -83,7 +83,7 @@ func parseWindow(text string) (cron.Schedule, time.Duration) {
 	}
 	opens, err := crontab.Parse(schedule)
 	// @every has no fixed times, and 30 February never comes.
-	if _, fixed := opens.(*cron.SpecSchedule); err != nil || !fixed || opens.Next(time.Unix(0, 0)).IsZero() {
+	if _, fixed := opens.(crontab.Calendar); err != nil || !fixed || opens.Next(time.Unix(0, 0)).IsZero() {
 		return nil, 0
 	}
 	return opens, length

@@ -5,20 +5,22 @@ import (
 	"time"
 
 	"github.com/robfig/cron/v3"
+
+	"github.com/wherry-project/wherry/internal/base/crontab"
 )
 
 // wallClock is a schedule of fixed times of day. As in cron, each time is due once when daylight saving time
 // begins or ends: a repeated time at its first occurrence, and a skipped time at the moment of the change.
 type wallClock struct {
 	// times is the schedule in UTC, which stands for the readings of the wall clock.
-	times cron.SpecSchedule
+	times crontab.Calendar
 	zone  *time.Location
 }
 
 // followDaylight returns s as a wallClock, unless its text has a wildcard for the minute or the hour. Such a
 // schedule keeps its rhythm through a change.
 func followDaylight(s cron.Schedule, text string) cron.Schedule {
-	spec, ok := s.(*cron.SpecSchedule)
+	spec, ok := s.(crontab.Calendar)
 	if !ok {
 		return s
 	}
@@ -31,7 +33,7 @@ func followDaylight(s cron.Schedule, text string) cron.Schedule {
 			return s
 		}
 	}
-	w := wallClock{*spec, spec.Location}
+	w := wallClock{spec, spec.Location}
 	w.times.Location = time.UTC
 	return w
 }
