@@ -16,12 +16,16 @@ var deviceFeatures = dracel.Features{EnableConsumableCapacity: true}
 // maxSelectors limits the compiled device selectors that are kept.
 const maxSelectors = 64
 
-var selectors = sync.OnceValue(func() *dracel.Cache { return dracel.NewCache(maxSelectors, deviceFeatures) })
+var selectors = sync.OnceValue(func() *dracel.Cache {
+	LimitQuantities()
+	return dracel.NewCache(maxSelectors, deviceFeatures)
+})
 
 // DeviceSelectors returns the process's cache of compiled device selectors. It is created on first use.
 func DeviceSelectors() *dracel.Cache { return selectors() }
 
 func compileSelector(text string) dracel.CompilationResult {
+	LimitQuantities()
 	return dracel.GetCompiler(deviceFeatures).CompileCELExpression(text, dracel.Options{EnvType: new(environment.NewExpressions)})
 }
 

@@ -69,10 +69,6 @@ func Problem(c cel.Compiler, e cel.ExpressionAccessor, d cel.OptionalVariableDec
 // compiler compiles the expressions of webhooks. It is created on first use, to save memory.
 var compiler = sync.OnceValue(func() cel.Compiler { return cel.NewCompiler(environments()) })
 
-func environments() *environment.EnvSet {
-	return environment.MustBaseEnvSet(environment.DefaultCompatibilityVersion())
-}
-
 // OfWebhooks returns the compiler for the match conditions of webhooks.
 func OfWebhooks() cel.Compiler { return compiler() }
 

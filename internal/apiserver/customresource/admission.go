@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/expression"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
@@ -63,6 +64,7 @@ func validateDefinition(r *admission.Request, crd *apiextensionsv1.CustomResourc
 		}
 		is.ResourceVersion = was.ResourceVersion // the server has already compared them
 	}
+	expression.LimitQuantities()
 	var errs field.ErrorList
 	switch n := rulesOf(is); {
 	case strings.HasSuffix(is.Spec.Group, reservedGroups):

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apiextensions-apiserver/pkg/apiserver/validation"
 	celconfig "k8s.io/apiserver/pkg/apis/cel"
 
+	"github.com/wherry-project/wherry/internal/api/expression"
 	"github.com/wherry-project/wherry/internal/base/cache"
 )
 
@@ -59,6 +60,9 @@ func compile(props *apiextensionsv1.JSONSchemaProps) (*schema, error) {
 func (s *schema) bytes() int { return s.size*schemaFactor + 4096 }
 
 func newChecks(props *apiextensions.JSONSchemaProps, s *structuralschema.Structural) (*checks, error) {
+	if countRules(props) > 0 {
+		expression.LimitQuantities()
+	}
 	c := &checks{rules: cel.NewValidator(s, true, celconfig.PerCallLimit)}
 	narrowSchemas(c.rules)
 	var err error

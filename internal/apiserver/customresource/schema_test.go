@@ -43,3 +43,23 @@ func TestOnlyCompiledRulesAreCharged(t *testing.T) {
 		t.Error("the cache has the compiled rules of both versions, which exceed its limit")
 	}
 }
+
+func TestQuantitiesOfRulesAreLimited(t *testing.T) {
+	s, err := compile(&apiextensionsv1.JSONSchemaProps{
+		Type:         "object",
+		Properties:   map[string]apiextensionsv1.JSONSchemaProps{"size": {Type: "string"}},
+		XValidations: apiextensionsv1.ValidationRules{{Rule: "isQuantity(self.size)"}},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := s.checks()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for size, want := range map[string]int{"1Gi": 0, "1e-99999": 1} {
+		if errs := c.follow(s, map[string]any{"size": size}, nil, nil); len(errs) != want {
+			t.Errorf("%s: got the errors %v, want %d", size, errs, want)
+		}
+	}
+}

@@ -10,6 +10,8 @@ import (
 	"k8s.io/apiserver/pkg/apis/apiserver/validation"
 	authcel "k8s.io/apiserver/pkg/authentication/cel"
 	"sigs.k8s.io/yaml"
+
+	"github.com/wherry-project/wherry/internal/api/expression"
 )
 
 // New validates the configuration and returns its providers. It contacts no provider; see Run.
@@ -32,7 +34,10 @@ func (s *Issuers) load() error {
 	if err != nil {
 		return err
 	}
-	expressions := compiler{sync.OnceValue(authcel.NewDefaultCompiler)}
+	expressions := compiler{sync.OnceValue(func() authcel.Compiler {
+		expression.LimitQuantities()
+		return authcel.NewDefaultCompiler()
+	})}
 	if errs := validation.ValidateAuthenticationConfiguration(expressions, file, []string{s.cfg.Own}); len(errs) > 0 {
 		return errs.ToAggregate()
 	}
