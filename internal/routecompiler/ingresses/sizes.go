@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
+
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // A size is an upper bound of the JSON that ingressd gets, and an estimate of the memory that it needs. Only the names and
@@ -22,13 +24,13 @@ const (
 	endpointSize = 128
 )
 
-// encodedSize returns the length of values in JSON, where a character takes up to six bytes.
+// encodedSize returns the size of values. In JSON, a character takes up to six bytes.
 func encodedSize(values ...any) int {
 	data, err := json.Marshal(values)
 	if err != nil {
 		return maxSize + 1
 	}
-	return len(data)
+	return routing.DecodedSize(data)
 }
 
 // budget counts the sizes of the namespaces during one build.

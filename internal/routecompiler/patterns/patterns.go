@@ -19,6 +19,10 @@ const (
 	maxExpression   = 1024
 	maxInstructions = 4096
 	instructionSize = regexpcost.InstructionSize
+	// fixedSize is the memory of the shortest compiled expression, with its entry in ingressd's cache.
+	fixedSize = 1536
+	// onePassFactor covers the second program that package regexp builds for an unambiguous expression.
+	onePassFactor = 3
 	// maxDepth limits the nested groups that LiteralStart looks into.
 	maxDepth = 8
 )
@@ -78,8 +82,10 @@ func LiteralStart(expr string) string {
 // StartSize returns the memory of a compiled expression that matches all texts with a literal start.
 func StartSize(start string) int {
 	const surrounding = 8 // the instructions for the anchors and the rest of the text
-	return (len(start) + surrounding) * instructionSize
+	return programSize(len(start) + surrounding)
 }
+
+func programSize(instructions int) int { return fixedSize + onePassFactor*instructions*instructionSize }
 
 var errTooComplex = errors.New("too complex")
 
@@ -103,6 +109,10 @@ func Check(expr string, compile func(string) (*regexp.Regexp, error)) (int, erro
 	if n > maxInstructions {
 		return effort * instructionSize, errTooComplex
 	}
+	// The path of an Ingress ignores case, which adds ranges to its classes.
+	if folded, err := syntax.Parse(expr, syntax.Perl|syntax.FoldCase); err == nil {
+		n = max(n, regexpcost.Program(folded))
+	}
 	_, err = compile(expr)
-	return max(n, effort) * instructionSize, err
+	return max(programSize(n), effort*instructionSize), err
 }

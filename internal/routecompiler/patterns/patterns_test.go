@@ -80,3 +80,29 @@ func TestDecodedPathSurvivesJSON(t *testing.T) {
 		t.Errorf("Decode(%q) = %q, want %q", path, got, want)
 	}
 }
+
+// A route can have thousands of short expressions, whose fixed costs then dominate.
+func TestCheckCoversTheMemoryOfShortExpressions(t *testing.T) {
+	const copies = 200
+	compilers := map[string]func(string) (*regexp.Regexp, error){"full": routing.FullRegexp, "path": routing.PathRegexp}
+	for _, expr := range []string{
+		"a", ".", `[\w~ĀЁ]`, `\W`, "a?b?c?d?", "(a|k|s)*", `\w\w\w\w\w\w\w\w`, `\w{200}`, `(((((((([a-zа-я]))))))))`,
+		`(?:[Ā-ſ]x){20}`, `^^^^^^^^^^^^^^^^[бгежикмортфцшъьюβδζθκμξ]`, `[аб]?[вг]?[де]?[жз]?[ий]?[кл]?[мн]?[оп]?`,
+	} {
+		for name, compile := range compilers {
+			size, err := Check(expr, compile)
+			if err != nil {
+				t.Fatalf("%q: %v", expr, err)
+			}
+			all := make([]*regexp.Regexp, copies)
+			before := heap()
+			for i := range all {
+				all[i], _ = compile(expr) // Check has compiled it
+			}
+			if used := (heap() - before) / copies; used > size {
+				t.Errorf("%q as %s takes %d bytes, and counts as %d", expr, name, used, size)
+			}
+			runtime.KeepAlive(all)
+		}
+	}
+}

@@ -163,7 +163,7 @@ func (r *Rule) size() int {
 	return size
 }
 
-func encodedSize(values ...any) int { return len(encode(values...)) }
+func encodedSize(values ...any) int { return routing.DecodedSize([]byte(encode(values...))) }
 
 // encode returns JSON. The values are plain data, for which Marshal cannot fail.
 func encode(values ...any) string {
