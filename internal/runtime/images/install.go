@@ -36,7 +36,9 @@ type naming struct {
 	importing bool
 	checked   map[string]bool
 
-	transfers *semaphore.Weighted // limits the image's concurrent transfers; set by addLayers
+	// These limit the image's concurrent transfers, and inspections of present layers. addLayers sets them. They are separate, because
+	// an inspection holds the lock of a layer that other images share, and so must not wait for a registry.
+	transfers, inspections *semaphore.Weighted
 }
 
 func errReserved(name string) error {
@@ -240,6 +242,7 @@ func (in *installer) inspect(ctx context.Context, chain string, n naming) (*laye
 // addLayers makes all layers of b present, concurrently.
 func (in *installer) addLayers(ctx context.Context, src source, b *bundle, n naming) ([]layer, error) {
 	n.transfers = semaphore.NewWeighted(int64(in.cfg.Parallel))
+	n.inspections = semaphore.NewWeighted(int64(in.cfg.Parallel))
 	chains := b.chains()
 	layers := make([]layer, len(chains))
 	done := make([]chan struct{}, len(chains))
@@ -291,7 +294,11 @@ func (in *installer) addLayer(
 		return layer{}, err
 	}
 	defer unlock()
+	if err := n.inspections.Acquire(ctx, 1); err != nil {
+		return layer{}, err
+	}
 	have, err := in.inspect(ctx, want.Chain, n)
+	n.inspections.Release(1)
 	if err != nil {
 		return layer{}, err
 	}

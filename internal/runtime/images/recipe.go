@@ -33,7 +33,7 @@ type piece struct {
 	Name   []byte `json:"name,omitempty"` // need not be UTF-8
 	Offset int64  `json:"offset,omitempty"`
 	Size   int64  `json:"size,omitempty"`
-	// The first piece of each entry describes the unpacked file.
+	// One piece of each entry describes the unpacked file.
 	Attributes []byte `json:"attributes,omitempty"`
 	Modified   int64  `json:"modified,omitempty"`
 }
@@ -59,7 +59,7 @@ func writeRecipe(ctx context.Context, packed, dir string) error {
 		return err
 	}
 	defer plain.Close()
-	return encodeRecipe(dir, func(root *os.Root, out *json.Encoder) error {
+	return encodeRecipe(dir, func(root *os.Root, out pieceEncoder) error {
 		s := splitter{root: root, out: out, chunk: make([]byte, compareChunk)}
 		return s.split(cancelable(ctx, plain))
 	})
@@ -67,7 +67,7 @@ func writeRecipe(ctx context.Context, packed, dir string) error {
 
 // encodeRecipe writes the pieces that encode produces as the recipe of the layer in dir. publishLayer
 // syncs it.
-func encodeRecipe(dir string, encode func(*os.Root, *json.Encoder) error) error {
+func encodeRecipe(dir string, encode func(*os.Root, pieceEncoder) error) error {
 	root, err := os.OpenRoot(filepath.Join(dir, "fs"))
 	if err != nil {
 		return err
@@ -76,14 +76,28 @@ func encodeRecipe(dir string, encode func(*os.Root, *json.Encoder) error) error 
 	return atomicfile.Options{NoSync: true}.Stream(filepath.Join(dir, recipeFile), 0o600, func(w io.Writer) error {
 		buffered := bufio.NewWriterSize(w, 32<<10) // gzip writes a few hundred bytes at a time
 		z := gzip.NewWriter(buffered)
-		return errors.Join(encode(root, json.NewEncoder(z)), z.Close(), buffered.Flush())
+		return errors.Join(encode(root, pieceEncoder{json.NewEncoder(z)}), z.Close(), buffered.Flush())
 	})
+}
+
+// pieceEncoder writes the pieces of a recipe.
+type pieceEncoder struct{ out *json.Encoder }
+
+// encode writes p, with long Raw bytes as further pieces before it. Each of many concurrent readers holds a whole piece in memory.
+func (e pieceEncoder) encode(p piece) error {
+	for len(p.Raw) > compareChunk {
+		if err := e.out.Encode(piece{Raw: p.Raw[:compareChunk]}); err != nil {
+			return err
+		}
+		p.Raw = p.Raw[compareChunk:]
+	}
+	return e.out.Encode(p)
 }
 
 // splitter splits a tar into pieces.
 type splitter struct {
 	root  *os.Root
-	out   *json.Encoder
+	out   pieceEncoder
 	read  bytes.Buffer // bytes of the tar that are in no piece yet
 	chunk []byte
 }
@@ -112,7 +126,7 @@ func (s *splitter) split(in io.Reader) error {
 		if err != nil && err != io.EOF {
 			return err
 		}
-		if err := s.out.Encode(piece{Raw: s.read.Next(s.read.Len())}); err != nil || n == 0 {
+		if err := s.out.encode(piece{Raw: s.read.Next(s.read.Len())}); err != nil || n == 0 {
 			return err
 		}
 	}
@@ -133,7 +147,7 @@ func (s *splitter) entry(h *tar.Header, body io.Reader) error {
 	for offset := int64(0); ; {
 		n, err := io.ReadFull(body, s.chunk[:min(compareChunk, h.Size-offset)])
 		if n == 0 && (err == nil || err == io.EOF) {
-			return s.out.Encode(p)
+			return s.out.encode(p)
 		} else if err != nil {
 			return err
 		}
@@ -148,7 +162,7 @@ func (s *splitter) entry(h *tar.Header, body io.Reader) error {
 			p.Size += int64(n)
 			continue
 		}
-		if err := s.out.Encode(p); err != nil {
+		if err := s.out.encode(p); err != nil {
 			return err
 		}
 		p = piece{Raw: bytes.Clone(raw), Name: p.Name, Offset: offset}

@@ -5,7 +5,6 @@ import (
 	"bufio"
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"io"
 	"io/fs"
@@ -203,14 +202,14 @@ func completeRecipe(ctx context.Context, packed, dir string) error {
 		return err
 	}
 	defer notes.Close()
-	return errors.Join(os.Remove(notes.Name()), encodeRecipe(dir, func(root *os.Root, out *json.Encoder) error {
+	return errors.Join(os.Remove(notes.Name()), encodeRecipe(dir, func(root *os.Root, out pieceEncoder) error {
 		return encodeNotes(bufio.NewReaderSize(cancelable(ctx, notes), 32<<10), root, out)
 	}))
 }
 
 // encodeNotes turns notes into pieces. It reads the attributes only now, since a later hard link can
 // change them.
-func encodeNotes(notes io.Reader, root *os.Root, out *json.Encoder) error {
+func encodeNotes(notes io.Reader, root *os.Root, out pieceEncoder) error {
 	var parent *os.Root // of the last entry, which the next one usually shares
 	closeParent := func() {
 		if parent != nil {
@@ -229,7 +228,7 @@ func encodeNotes(notes io.Reader, root *os.Root, out *json.Encoder) error {
 		}
 		p := piece{Raw: data[:n.Raw], Name: data[n.Raw:], Size: n.Size}
 		if n.Name == 0 { // the end of the tar
-			return out.Encode(p)
+			return out.encode(p)
 		}
 		if dir := path.Dir(string(p.Name)); dir != last {
 			closeParent()
@@ -239,7 +238,7 @@ func encodeNotes(notes io.Reader, root *os.Root, out *json.Encoder) error {
 		if parent != nil { // as in splitter.entry, an entry may have no file
 			p.Attributes, p.Modified, _ = attributes(parent, path.Base(string(p.Name)))
 		}
-		if err := out.Encode(p); err != nil {
+		if err := out.encode(p); err != nil {
 			return err
 		}
 	}

@@ -127,3 +127,16 @@ func TestIrregularTars(t *testing.T) {
 		})
 	}
 }
+
+func TestLongHeadersBecomeShortPieces(t *testing.T) {
+	long := tar.Header{Name: "a", Size: 5, PAXRecords: map[string]string{"comment": strings.Repeat("x", 5*compareChunk)}}
+	for _, content := range [][]byte{tarOf(t, long), tarOf(t, long, long)} { // the recorder and the splitter
+		s, l, _ := unpackTar(t, content)
+		must(0, eachPiece(t.Context(), s.layerDir(l.Chain), func(_ *os.Root, p piece) error {
+			if len(p.Raw) > compareChunk {
+				t.Errorf("a piece has %d bytes", len(p.Raw))
+			}
+			return nil
+		}))(t)
+	}
+}

@@ -179,7 +179,7 @@ func TestEndlessHeadersAreRefused(t *testing.T) {
 	entry := headers.Bytes()[headers.Len()-512:]
 	root := must(os.OpenRoot(t.TempDir()))(t)
 	defer root.Close()
-	s := splitter{root: root, out: json.NewEncoder(io.Discard)}
+	s := splitter{root: root, out: pieceEncoder{json.NewEncoder(io.Discard)}}
 	if err := s.split(bytes.NewReader(append(bytes.Repeat(name, 20), entry...))); err == nil {
 		t.Error("10 MiB of headers were held in memory")
 	}
