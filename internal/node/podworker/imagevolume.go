@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -126,4 +127,28 @@ func mountsImage(c runtime.Container, id string) bool {
 		}
 	}
 	return false
+}
+
+// maxImageMounts limits the mounts of a pod's image volumes. Each is an overlay of up to 127 layers, whose kernel memory counts for no pod.
+const maxImageMounts = 64
+
+// checkImageMounts returns an error if the mounts of a container exceed maxImageMounts, together with those of the containers before it.
+// So a new ephemeral container cannot keep another container from restarting.
+func checkImageMounts(p *podRecord, name string) error {
+	if len(p.state.imageVolumes) == 0 {
+		return nil
+	}
+	count := 0
+	for _, c := range everyContainer(p.pod) {
+		before := count
+		for _, m := range c.VolumeMounts {
+			if p.state.imageVolume(m.Name) != nil {
+				count++
+			}
+		}
+		if c.Name == name && count > max(before, maxImageMounts) {
+			return fmt.Errorf("the pod has more than %d volumeMounts of image volumes; mount a common directory", maxImageMounts)
+		}
+	}
+	return nil
 }

@@ -101,3 +101,16 @@ func TestImageVolumeThatCannotBePulled(t *testing.T) {
 		b.is(p, "Running Ready | a Running ready")
 	})
 }
+
+func TestMountsOfImageVolumesAreLimited(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		p := withImageVolume(con("a", "serve"), con("b", "serve"), con("c", "serve"))
+		p.Spec.Containers[0].VolumeMounts = slices.Repeat(p.Spec.Containers[0].VolumeMounts, maxImageMounts)
+		p.Spec.Containers[2].VolumeMounts = nil
+		b.run(p)
+		b.is(p, "Pending | a Running ready | b CreateContainerConfigError | c Running ready")
+		if !b.had("more than 64 volumeMounts of image volumes") {
+			t.Errorf("events %v", b.events)
+		}
+	})
+}

@@ -21,6 +21,9 @@ import (
 func (b configBuilder) mount(
 	ctx context.Context, p *podRecord, spec *corev1.Container, env *environment, tmpfs []projects.Tmpfs, cfg *runtime.ContainerConfig,
 ) (filled []string, _ error) {
+	if err := checkImageMounts(p, spec.Name); err != nil {
+		return nil, err
+	}
 	for _, m := range b.files.etcMounts(spec) {
 		m.ReadOnly = cfg.ReadOnlyRoot && projects.IsContainer(p.pod) // as in Docker
 		cfg.Mounts = append(cfg.Mounts, m)
