@@ -4,7 +4,7 @@
 #   wherry -n shop apply -f tenant.yaml
 #
 # Add a count for each custom resource that the users may create, and requests.NAME for each device, such as a GPU.
-# A hostile user can exceed the quota of memory unless you also apply one-pod-claims.yaml.
+# A hostile user can still exceed the quota of memory: see docs/reference/security.md.
 apiVersion: v1
 kind: ResourceQuota
 metadata: {name: tenant}

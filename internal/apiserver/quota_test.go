@@ -519,28 +519,6 @@ func TestExampleConfinesATenant(t *testing.T) {
 	wantsForbidden(t, err, "services.nodeports")
 }
 
-func TestExampleLetsNoPodsShareAClaim(t *testing.T) {
-	c := local(t)
-	example, err := os.ReadFile("../../examples/one-pod-claims.yaml")
-	wants(t, err, nil, "")
-	policy, binding, _ := strings.Cut(string(example), "---\n")
-	c.must(c.create(vap, "", policy))
-	c.must(c.create(vapb, "", binding))
-	c.must(c.create("namespaces", "", `{metadata: {name: shop, labels: {claims: one-pod}}}`))
-	create := func(namespace, mode string) (api.Value, error) {
-		return c.create("persistentvolumeclaims", namespace,
-			`{metadata: {generateName: c}, spec: {accessModes: [`+mode+`], resources: {requests: {storage: 1Gi}}}}`)
-	}
-	c.must(create("demo", "ReadWriteOnce"))
-	c.must(create("shop", "ReadWriteOncePod"))
-	for _, mode := range []string{"ReadWriteOnce", "ReadWriteMany", "ReadOnlyMany"} {
-		_, err = create("shop", mode)
-		if !errors.Is(err, apierr.ErrInvalid) || !strings.Contains(err.Error(), "set spec.accessModes to [ReadWriteOncePod]") {
-			t.Errorf("a claim with %s: got %v, want the policy's refusal", mode, err)
-		}
-	}
-}
-
 // wantsForbidden fails unless err is a refusal whose message contains a text.
 func wantsForbidden(t *testing.T, err error, text string) {
 	t.Helper()
