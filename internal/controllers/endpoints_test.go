@@ -223,3 +223,26 @@ func TestAPIServiceComesBack(t *testing.T) {
 		})
 	}
 }
+
+// An empty slice replaces the last slice, so the last change is the deletion of a slice.
+func TestEndpointsObjectLosesItsLastPod(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		c := newCluster(t, nil)
+		c.node("n1")
+		c.make(&corev1.Service{}, `{metadata: {name: web, namespace: default},
+			spec: {selector: {app: web}, publishNotReadyAddresses: true, ports: [{port: 80}]}}`)
+		for round := range 10 {
+			c.make(&corev1.Pod{}, `{metadata: {name: web, namespace: default, labels: {app: web}},
+				spec: {containers: [{name: c, image: web}]}}`)
+			time.Sleep(time.Minute)
+			if got := must(c.endpoints("default", "web")); got == "" {
+				t.Fatalf("round %d: the pod is missing", round)
+			}
+			c.delete("pods", "default", "web")
+			time.Sleep(time.Minute)
+			if got := must(c.endpoints("default", "web")); got != "" {
+				t.Fatalf("round %d: the endpoints are still %q", round, got)
+			}
+		}
+	})
+}

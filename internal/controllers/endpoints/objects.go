@@ -51,18 +51,18 @@ func Objects(w reconcile.Writer) reconcile.Controller {
 	o := &objects{w: w, next: map[reconcile.Key]time.Time{}}
 	return reconcile.Controller{
 		Name: ObjectsIdentity.Name, Reconcile: o.reconcile,
-		Inputs: []reconcile.Input{{Resource: "services"}, {Resource: resource, Keys: ofLivingSlice},
+		Inputs: []reconcile.Input{{Resource: "services"}, {Resource: resource, Keys: ofServiceSlice},
 			{Resource: objectsResource, Keys: ofManagedObject}},
 	}
 }
 
-// ofLivingSlice ignores deleted slices: they can outlive their Service, and by
-// then its name may belong to an Endpoints object that a user wrote.
-func ofLivingSlice(e store.Event, s *store.Snapshot) []reconcile.Key {
-	if e.New == nil {
-		return nil
-	}
-	return ofSlice(managedBy)(e, s)
+// ofServiceSlice ignores the deletion of a slice that has outlived its Service. By then, the Service's name may belong to an Endpoints
+// object that a user wrote.
+func ofServiceSlice(e store.Event, s *store.Snapshot) []reconcile.Key {
+	return slices.DeleteFunc(ofSlice(managedBy)(e, s), func(k reconcile.Key) bool {
+		_, hasService := s.Get(api.Key{Resource: "services", Namespace: k.Namespace, Name: k.Name})
+		return e.New == nil && !hasService
+	})
 }
 
 func ofManagedObject(e store.Event, _ *store.Snapshot) []reconcile.Key {
