@@ -93,7 +93,8 @@ var table = []row{
 
 	// Annotations.
 	{Works, pods, "metadata[kubectl.kubernetes.io/default-container] metadata[controller.kubernetes.io/pod-deletion-cost] " +
-		"metadata[batch.kubernetes.io/job-completion-index] metadata[kubernetes.io/config.mirror] metadata[wherry.dev/start-after]", ""},
+		"metadata[batch.kubernetes.io/job-completion-index] metadata[wherry.dev/start-after]", ""},
+	{Works, pods, "metadata[kubernetes.io/config.mirror]", "There are no static pods, so a node rejects a pod with this annotation."},
 	{Works, "Service", "metadata[service.beta.kubernetes.io/load-balancer-source-ranges] " + annotations(AddressAnnotations...), ""},
 	{Works, pods, "metadata[wherry.dev/container-options]",
 		"[Devices, ulimits and the stop signal](rollouts.md#devices-ulimits-and-the-stop-signal), under Pod Security."},

@@ -26,6 +26,9 @@ func (a admission) refusal(pod *corev1.Pod) *problem {
 	if os := pod.Spec.OS; os != nil && os.Name != corev1.Linux {
 		return rejected("PodOSNotSupported", "spec.os.name is "+string(os.Name)+", but the node runs linux")
 	}
+	if _, mirror := pod.Annotations[corev1.MirrorPodAnnotationKey]; mirror { // drain skips such a pod, and a kubelet never runs it
+		return rejected("MirrorPod", "the pod is the mirror of a static pod; remove the annotation "+corev1.MirrorPodAnnotationKey)
+	}
 	if err := checkFields(pod); err != nil {
 		return rejected("UnsupportedField", err.Error())
 	}

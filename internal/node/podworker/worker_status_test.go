@@ -88,6 +88,15 @@ func TestConfigProblems(t *testing.T) {
 	})
 }
 
+func TestMirrorPodIsRejected(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+		p.Annotations = map[string]string{corev1.MirrorPodAnnotationKey: "x"}
+		b.run(p)
+		b.is(p, "Failed(MirrorPod)")
+	})
+}
+
 func TestMountsOfAPodAreLimited(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
