@@ -241,3 +241,36 @@ func TestChecksOfConnectionsHaveABudgetForEachNamespace(t *testing.T) {
 		t.Error("a pod with a small policy, or in another namespace, loses an allowed connection")
 	}
 }
+
+// Any namespace can name the node's address in a policy, and then drop it.
+func TestFlowsWithTheNodeAreNotRevoked(t *testing.T) {
+	n := newNode(t, "10.244.1.0/24")
+	victim := n.pods[1].Addresses[0]
+	withPeers := func(peers ...netip.Addr) Config {
+		return Config{
+			Pods:     []Pod{{Address: victim, To: []string{}}, {Address: n.pods[0].Addresses[0], To: []string{"eve/p"}}},
+			Policies: []Policy{{Name: "eve/p", To: []Rule{{Peers: peers, AnyPort: true}}}},
+		}
+	}
+	rules := n.rules()
+	clients := func() (all []netip.Addr) {
+		n.must(rules.forget(func(c link.Connection) bool {
+			if c.Server.Addr() == victim {
+				all = append(all, c.Source.Addr())
+			}
+			return false
+		}))
+		return all
+	}
+	n.must(rules.Apply(t.Context(), withPeers()))
+	n.arrived(1, n.listen(1, 7000), false) // sends from the node
+	node := clients()
+	if len(node) == 0 {
+		t.Fatal("the flow from the node is not tracked")
+	}
+	n.must(rules.Apply(t.Context(), withPeers(node[0])))
+	n.must(rules.Apply(t.Context(), withPeers()))
+	if len(clients()) == 0 {
+		t.Error("the flow from the node has been deleted")
+	}
+}

@@ -25,7 +25,9 @@ type Rules struct {
 	kernel ruleset
 	// forget deletes tracked connections, see link.Handle.ForgetConnections.
 	forget func(drop func(link.Connection) bool) error
-	close  func() error
+	// addresses lists the addresses of the node.
+	addresses func() ([]link.Address, error)
+	close     func() error
 
 	mu      sync.Mutex
 	tables  []*nft.Owned
@@ -49,6 +51,7 @@ func Open(netNS string) (*Rules, error) {
 	}
 	r := newRules(conn)
 	r.forget = links.ForgetConnections
+	r.addresses = links.Addresses.List
 	r.close = func() error { return errors.Join(conn.Close(), links.Close()) }
 	return r, nil
 }
@@ -105,10 +108,21 @@ func (r *Rules) revokeLocked() error {
 	if len(r.lost) == 0 && !slices.ContainsFunc(r.last.Pods, func(p Pod) bool { return slices.Contains(attached, p.Address) }) {
 		return nil
 	}
+	addresses, err := r.addresses()
+	if err != nil {
+		return err
+	}
+	isNode := map[netip.Addr]bool{}
+	for _, a := range addresses {
+		isNode[a.Prefix.Addr()] = true
+	}
 	denies := r.last.denies()
 	if err := r.forget(func(c link.Connection) bool {
 		client := c.Source.Addr()
 		server := c.Server.Addr()
+		if isNode[client] || isNode[server] { // policies apply only to forwarded packets
+			return false
+		}
 		// The rules accept every tracked connection, so a connection that they would deny now must be deleted.
 		checkIngress := r.lost[client] || slices.Contains(attached, server)
 		if checkIngress && denies(to, c) {
