@@ -258,6 +258,30 @@ func TestLoweredRequestFreesNoReplica(t *testing.T) {
 	})
 }
 
+func TestVolumesDoNotPileUpOnAStoppedNode(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		const limit = 32
+		c.withRoom()
+		c.make(&corev1.ResourceQuota{}, `{metadata: {name: disk, namespace: default}, spec: {hard: {persistentvolumeclaims: "2"}}}`)
+		c.stop("n1", 0)
+		for i := range limit + 5 {
+			name := fmt.Sprint("c", i)
+			c.make(&corev1.PersistentVolumeClaim{}, `{metadata: {name: `+name+`, namespace: default},
+				spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}`)
+			c.make(&corev1.Pod{}, `{metadata: {name: `+name+`, namespace: default}, spec: {nodeName: n1, terminationGracePeriodSeconds: 0,
+				tolerations: [{operator: Exists}], containers: [{name: c, image: i}],
+				volumes: [{name: data, persistentVolumeClaim: {claimName: `+name+`}}]}}`)
+			pass(time.Minute)
+			c.delete("pods", "default", name)
+			c.delete(pvcs, "default", name)
+			pass(time.Minute)
+		}
+		if all := list[*corev1.PersistentVolume](c, pvs, ""); len(all) != limit {
+			t.Errorf("the namespace has %d volumes, want %d", len(all), limit)
+		}
+	})
+}
+
 func TestClaimDeletedByForceFreesNoQuota(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, c *cluster) {
 		c.withRoom()

@@ -100,8 +100,12 @@ func exceedsQuota(s *store.Snapshot, c *corev1.PersistentVolumeClaim, n *corev1.
 	return ""
 }
 
-// evadesQuota returns why a claim under a quota gets no space on a node, or "". A user can remove the finalizer of a deleted claim. Its
-// pod then keeps a volume that counts neither as a claim nor as protected data.
+// maxAwaitingTrash limits the volumes of a namespace's deleted claims that wait for one node.
+const maxAwaitingTrash = 32
+
+// evadesQuota returns why a claim under a quota gets no space on a node, or "". Until the node has moved the volume of a deleted claim to
+// the trash, that volume counts neither as a claim nor as protected data. The volume stays while the node is down, or while a pod uses it
+// because a user has removed the claim's finalizer.
 func evadesQuota(s *store.Snapshot, c *corev1.PersistentVolumeClaim, volumes []*corev1.PersistentVolume, node string) string {
 	quotas, err := store.List[*corev1.ResourceQuota](s, "resourcequotas", c.Namespace)
 	if err != nil {
@@ -111,10 +115,16 @@ func evadesQuota(s *store.Snapshot, c *corev1.PersistentVolumeClaim, volumes []*
 	if i < 0 {
 		return ""
 	}
+	awaiting := 0
 	for _, v := range volumes {
 		ref := v.Spec.ClaimRef
 		if ref == nil || ref.Namespace != c.Namespace || claims.Home(v) != node || !awaitsTrash(s, v) {
 			continue
+		}
+		awaiting++
+		if awaiting == maxAwaitingTrash {
+			return fmt.Sprintf("quota %s gives no more space on node %s until that node has moved %d deleted claims to its trash (is it ready?)",
+				quotas[i].Name, node, awaiting)
 		}
 		for r := range s.Scan("pods", c.Namespace, api.Key{}) {
 			if p, ok := s.Lookup(r.Key).(*corev1.Pod); ok && p.Spec.NodeName == node && claims.Uses(p, v) {
