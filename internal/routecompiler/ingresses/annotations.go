@@ -159,7 +159,7 @@ var (
 	// forController matches the keys that are meant for an ingress controller. Other keys, such as Helm's, are not reported.
 	forController = lazyregexp.New(`^(([^/]*\.)?(ingress\.kubernetes\.io|nginx\.(org|com)|f5\.com|haproxy\.(org|com)|` +
 		`haproxy-ingress\.github\.io|router\.openshift\.io|konghq\.com|projectcontour\.io|ingress\.cilium\.io|apisix\.apache\.org|` +
-		`pomerium\.io|higress\.io|bunkerweb\.io|wherry\.dev)/|traefik\.|zalando\.org/(skipper|ratelimit)|` +
+		`pomerium\.io|higress\.io|bunkerweb\.io|ngrok\.com|getambassador\.io|wherry\.dev)/|traefik\.|zalando\.org/(skipper|ratelimit)|` +
 		`kubernetes\.io/ingress\.allow-http)`)
 	// protecting matches the names that might refuse requests, or verify a peer. harmless has the exceptions.
 	protecting = lazyregexp.New(`auth|snippet|allow|white-?list|deny|black-?list|block|source-range|cidr|satisfy|access-control|` +

@@ -146,6 +146,7 @@ func TestUnusableAnnotations(t *testing.T) {
 		"ssl-passthrough: true", "proxy-ssl-verify: on", "whitlist-source-ranges: ::1", "Auth-URL: http://x",
 		traefik + "router.middlewares: a@b", traefik + "router.tls.options: a@b", traefik + "router.entrypoints: web,vpn",
 		"ingress.kubernetes.io/auth-type: basic", "ingress.kubernetes.io/whitelist-source-range: ", "haproxy.org/allow-list: ::1",
+		"k8s.ngrok.com/traffic-policy: x",
 		"nginx.org/basic-auth-secret: x", "nginx.com/jwt-key: x", "konghq.com/plugins: x", "alb.ingress.kubernetes.io/inbound-cidrs: ::1",
 		"kubernetes.io/ingress.allow-http: false", "alb.ingress.kubernetes.io/scheme: internal",
 
