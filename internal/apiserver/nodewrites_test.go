@@ -452,3 +452,15 @@ func TestNodeCannotTakeAnotherNodesTunnel(t *testing.T) {
 	wants(t, report("honest", "fd00:3::1"), nil, "")
 	wantsForbidden(t, report("liar", "fd00:3::14:2649"), "the same MAC address") // the hashes begin with the same 40 bits
 }
+
+func TestNodeRevivesNoPod(t *testing.T) {
+	c := local(t)
+	c.boundPod(`{metadata: {name: p}, spec: {containers: [{name: a, image: a}]}}`, "n1")
+	report := func(phase string) error {
+		body := []byte(`{"status": {"phase": "` + phase + `"}}`)
+		_, err := c.api.Patch(t.Context(), node("n1"), c.at("pods", "demo", "p", "status"), types.MergePatchType, body, api.WriteOptions{})
+		return err
+	}
+	wants(t, report("Failed"), nil, "")
+	wantsForbidden(t, report("Running"), "the phase Failed is final")
+}

@@ -16,6 +16,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/apiserver/alloc"
 	"github.com/wherry-project/wherry/internal/base/derivedmac"
 	"github.com/wherry-project/wherry/internal/nodeapi/registration"
@@ -174,6 +175,9 @@ func ownPod(r *Request) error {
 	pod, ok := r.Object.(*corev1.Pod)
 	if !ok {
 		return nil
+	}
+	if podstate.Done(old) && pod.Status.Phase != old.Status.Phase { // a revived pod would displace its replacement
+		return fmt.Errorf("change status.phase: the phase %s is final", old.Status.Phase)
 	}
 	pod.Status.Conditions = firstOfEachType(pod.Status.Conditions, func(c corev1.PodCondition) string { return string(c.Type) })
 	self, ok := r.Snapshot.Lookup(api.Key{Resource: "nodes", Name: r.Node}).(*corev1.Node)
