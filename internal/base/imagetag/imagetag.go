@@ -36,25 +36,43 @@ func Find(current string, tags []string) Newer {
 	return Newer{Patch: cmp.Or(all[Patch]...), Minor: cmp.Or(all[Minor]...), Major: cmp.Or(all[Major]...)}
 }
 
-// Successors returns the successors of current among tags for each size of step, the newest first.
+// maxSuccessors limits the successors for one size of step. A parsed tag takes up to a kilobyte, and a list can have 300,000.
+const maxSuccessors = 1000
+
+// Successors returns up to 1,000 successors of current among tags for each size of step, the newest first.
 func Successors(current string, tags []string) map[Step][]string {
 	from, ok := parse(current)
 	if !ok {
 		return nil
 	}
-	var later []version
+	later := map[Step][]version{}
 	for _, tag := range tags {
-		if v, ok := parse(tag); ok && from.stepTo(v) != None {
-			later = append(later, v)
+		v, ok := parse(tag)
+		if !ok {
+			continue
+		}
+		step := from.stepTo(v)
+		if step == None {
+			continue
+		}
+		later[step] = append(later[step], v)
+		if len(later[step]) == 2*maxSuccessors {
+			later[step] = newest(later[step])
 		}
 	}
-	slices.SortStableFunc(later, func(a, b version) int { return b.compare(a) })
 	all := map[Step][]string{}
-	for _, v := range later {
-		step := from.stepTo(v)
-		all[step] = append(all[step], v.tag)
+	for step, versions := range later {
+		for _, v := range newest(versions) {
+			all[step] = append(all[step], v.tag)
+		}
 	}
 	return all
+}
+
+// newest sorts versions, the newest first, and returns up to maxSuccessors.
+func newest(versions []version) []version {
+	slices.SortStableFunc(versions, func(a, b version) int { return b.compare(a) })
+	return versions[:min(len(versions), maxSuccessors)]
 }
 
 // Pattern returns a tag with # for each number. A successor has the same pattern, which is a quick way to thin out a long list.

@@ -1,6 +1,7 @@
 package imagetag
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -58,5 +59,21 @@ func TestIsVersion(t *testing.T) {
 		if got := IsVersion(tag); got != want {
 			t.Errorf("IsVersion(%q) = %v, want %v", tag, got, want)
 		}
+	}
+}
+
+func TestSuccessorsAreLimited(t *testing.T) {
+	tags := []string{"2.0.0"}
+	for minor := range 50 {
+		for patch := range 100 {
+			tags = append(tags, fmt.Sprintf("1.%d.%d", minor, patch))
+		}
+	}
+	all := Successors("1.0.0", tags)
+	if got := all[Minor]; len(got) != maxSuccessors || got[0] != "1.49.99" || got[maxSuccessors-1] != "1.40.0" {
+		t.Errorf("got %d minor steps, from %s to %s", len(got), got[0], got[len(got)-1])
+	}
+	if len(all[Patch]) != 99 || len(all[Major]) != 1 {
+		t.Errorf("got %d patches and %d major steps, want 99 and 1", len(all[Patch]), len(all[Major]))
 	}
 }

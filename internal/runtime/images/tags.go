@@ -28,7 +28,24 @@ const (
 	tagsPerPage = "1000"
 	maxTagPages = 3000 // some registries send only 100 tags a page
 	maxTags     = 300_000
+	maxTagBytes = 16 << 20
 )
+
+// tagBudget is what is left of the limits of a list. All attempts share it, because the caller keeps the tags of failed attempts too.
+type tagBudget struct{ tags, bytes int }
+
+// take returns the tags at the start of a page that fit into the budget.
+func (b *tagBudget) take(page []string) []string {
+	for i, tag := range page {
+		if b.tags == 0 || len(tag) > b.bytes {
+			b.tags = 0
+			return page[:i]
+		}
+		b.tags--
+		b.bytes -= len(tag)
+	}
+	return page
+}
 
 // maxFollowed limits the entries of a tagReader's cache.
 const maxFollowed = 256
@@ -76,8 +93,9 @@ func (s *Store) ListTags(ctx context.Context, ref string, visit func(tags []stri
 	if err != nil {
 		return false, err
 	}
+	budget := &tagBudget{tags: maxTags, bytes: maxTagBytes}
 	err = s.puller.ask(name, creds, func(repo *repository) (err error) {
-		truncated, err = repo.listTags(ctx, visit)
+		truncated, err = repo.listTags(ctx, budget, visit)
 		return err
 	})
 	return truncated, err
@@ -187,19 +205,18 @@ func (t *tagReader) follow(ctx context.Context, repo *repository, digest string)
 }
 
 // listTags implements Store.ListTags for one repository. containerd has no client for this request.
-func (r *repository) listTags(ctx context.Context, visit func([]string)) (truncated bool, err error) {
+func (r *repository) listTags(ctx context.Context, budget *tagBudget, visit func([]string)) (truncated bool, err error) {
 	ctx = docker.WithScope(ctx, "repository:"+r.name.Repository+":pull")
 	query := url.Values{"n": {tagsPerPage}}
-	left := maxTags
 	for range maxTagPages {
 		tags, next, err := r.tagPage(ctx, query)
 		if err != nil {
 			return false, err
 		}
-		visit(tags[:min(len(tags), left)])
-		left -= len(tags)
-		if next == nil || left <= 0 {
-			return next != nil || left < 0, nil
+		taken := budget.take(tags)
+		visit(taken)
+		if next == nil || budget.tags == 0 {
+			return next != nil || len(taken) < len(tags), nil
 		}
 		query = next
 	}

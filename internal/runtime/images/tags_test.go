@@ -144,3 +144,30 @@ func TestImageRemembersItsFormerTag(t *testing.T) {
 		t.Errorf("the first image has the tags %q and the former tags %q, want only the former tag app:1", img.RepoTags, img.FormerTags)
 	}
 }
+
+func TestAttemptsShareTheLimitsOfAList(t *testing.T) {
+	for tag, want := range map[string]int{"1": maxTags, strings.Repeat("1", 128): maxTagBytes / 128} {
+		b := newBench(t)
+		page := `{"tags":["` + tag + strings.Repeat(`","`+tag, 9999) + `"]}`
+		registry := serve(t, false, func(w http.ResponseWriter, r *http.Request) {
+			last := r.FormValue("last")
+			if r.Header.Get("Authorization") == "" || len(last) == 10 { // each attempt fails after ten pages
+				w.Header().Set("WWW-Authenticate", `Basic realm="home"`)
+				w.WriteHeader(http.StatusUnauthorized)
+				return
+			}
+			w.Header().Set("Link", `<?last=x`+last+`>; rel="next"`)
+			fmt.Fprint(w, page)
+		})
+		b.cfg.Registries = map[string]Registry{registry.host: {}}
+		var logins []Auth
+		for i := range 5 {
+			logins = append(logins, Auth{Username: "me", Password: fmt.Sprint(i)})
+		}
+		tags := 0
+		truncated, err := b.ListTags(t.Context(), registry.host+"/app", func(page []string) { tags += len(page) }, logins...)
+		if tags != want || !truncated || err != nil {
+			t.Errorf("got %d tags, truncated %v, error %v; want %d", tags, truncated, err, want)
+		}
+	}
+}
