@@ -100,6 +100,7 @@ func (all records) remember(t Template, id string) {
 		c.Templates = without(r.Templates, []string{key})
 		if r.ID == id {
 			c.Templates = limitTemplates(append(c.Templates, key))
+			c.chargeGuest(t.Owner, r)
 		}
 		all[r.ID] = &c
 	}

@@ -156,3 +156,21 @@ func TestNamespaceDisplacesNoTemplateOfAnother(t *testing.T) {
 		t.Errorf("%d templates are left: %v", len(keys), keys)
 	}
 }
+
+func TestTemplatesCountForTheirNamespace(t *testing.T) {
+	b := newBench(t)
+	b.push(t, "app:1", two())
+	img := must(b.Pull(WithOwner(t.Context(), "shop"), b.host+"/app:1"))(t)
+	before, _ := b.catalog.snapshot().size("")
+	b.catalog.cfg.MaxIndex = 4 * before
+	var err error
+	for i := 0; i < maxTemplates && err == nil; i++ {
+		err = b.Remember(Template{Owner: "eve", Text: fmt.Sprint(i)}, img)
+	}
+	if err == nil {
+		t.Error("the namespace's templates have no limit")
+	}
+	if err := b.Remember(Template{Owner: "shop", Text: "web"}, img); err != nil {
+		t.Error("another namespace:", err)
+	}
+}

@@ -43,6 +43,15 @@ func (r *record) partOf(owner string, size int) int {
 	return max(size, 0)
 }
 
+// checkShare returns an error if an owner has filled half of the room that other owners leave in an index of maxIndex bytes.
+func (all records) checkShare(owner string, maxIndex int) error {
+	if total, owned := all.size(owner); owned < maxIndex-total {
+		return nil
+	}
+	return fmt.Errorf("the node has %d images, and the namespace's share of their index is full: "+
+		"delete pods, and remove their images with `wherry image prune`", len(all))
+}
+
 // chargeGuest notes that owner has caused the growth of r since old. The catalog must not have published r.
 func (r *record) chargeGuest(owner string, old *record) {
 	added := r.size() - old.size()

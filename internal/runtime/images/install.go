@@ -101,17 +101,16 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 	return in.disk.image(r), nil
 }
 
-// checkRoom refuses a new image whose record is too large. It also refuses to pull a new image or a new name for an owner that has
-// filled half of the room that other owners leave in the index.
+// checkRoom refuses a new image whose record is too large. It also refuses to pull a new image, a new name or with a new login
+// for an owner whose share of the index is full.
 func (in *installer) checkRoom(images records, owner string, b *bundle, n naming) error {
 	old := images[b.manifest.Config.Digest]
-	if old != nil && old.hasNames(n) {
+	if old != nil && old.hasNames(n) && len(admit(old, n.logins)) <= len(old.Logins) {
 		return nil
 	}
 	isPull := !n.importing && len(n.imported) == 0 && n.stamp == ""
-	if total, owned := images.size(owner); isPull && owned >= in.cfg.MaxIndex-total {
-		return fmt.Errorf("the node has %d images, and the namespace's share of their index is full: "+
-			"delete pods, and remove their images with `wherry image prune`", len(images))
+	if err := images.checkShare(owner, in.cfg.MaxIndex); err != nil && isPull {
+		return err
 	}
 	if old != nil {
 		return nil

@@ -145,6 +145,12 @@ func (s *Store) Remember(template Template, img Image) error {
 		return nil
 	}
 	return s.catalog.change(func(images records) error {
+		// A template that moves from another image takes no further room, and must not keep leading to that image.
+		if images.remembered(template) == nil {
+			if err := images.checkShare(template.Owner, s.catalog.cfg.MaxIndex); err != nil {
+				return err
+			}
+		}
 		images.remember(template, img.ID)
 		return nil
 	})
