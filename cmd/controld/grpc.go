@@ -94,6 +94,10 @@ func (d *controld) grpcServer() *grpc.Server {
 // trustUser exempts the connection of an authenticated request from the budget of untrusted connections. Every pod has a valid token,
 // so the user also needs a role.
 func (d *controld) trustUser(ctx context.Context, u api.User) {
+	if u.Has(pki.NodesGroup) || u.Has(pki.MembersGroup) {
+		d.flight.Untrusted().TrustMachine(ctx)
+		return
+	}
 	d.flight.Untrusted().Trust(ctx, func() bool { return d.api.HasRole(u) })
 }
 
@@ -102,7 +106,9 @@ func (d *controld) trustMembers(members *pki.Verifier) func(context.Context) err
 	authenticate := peers.OnlyMembers(members)
 	return func(ctx context.Context) error {
 		err := authenticate(ctx)
-		d.flight.Untrusted().Trust(ctx, func() bool { return err == nil })
+		if err == nil {
+			d.flight.Untrusted().TrustMachine(ctx)
+		}
 		return err
 	}
 }

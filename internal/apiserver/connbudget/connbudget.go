@@ -78,6 +78,14 @@ func (b *Budget) Trust(ctx context.Context, trusted func() bool) {
 	}
 }
 
+// TrustMachine ends the charges for the connection of a node or a member, and protects that connection from the limit on connections.
+func (b *Budget) TrustMachine(ctx context.Context) {
+	if c := b.connOf(ctx); c != nil {
+		connlimit.Favor(c.Conn)
+		c.release()
+	}
+}
+
 // Request charges a request with its headers. The request must be refused if Request returns false: its connection was closed.
 func (b *Budget) Request(ctx context.Context, header map[string][]string) bool {
 	c := b.connOf(ctx)

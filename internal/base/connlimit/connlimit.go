@@ -48,10 +48,27 @@ type listener struct {
 
 type conn struct {
 	net.Conn
-	l      *listener
-	client netip.Addr
-	active atomic.Uint64 // the listener's clock at the last activity
-	closed atomic.Pointer[func()]
+	l       *listener
+	client  netip.Addr
+	active  atomic.Uint64 // the listener's clock at the last activity
+	closed  atomic.Pointer[func()]
+	favored atomic.Bool
+}
+
+// Favor makes c the last of its client's connections that the limit closes. A node shares its address with its pods, so an address
+// does not tell them apart. Favor does nothing unless c comes from a listener of this package.
+func Favor(c net.Conn) {
+	if limited, ok := c.(*conn); ok {
+		limited.favored.Store(true)
+	}
+}
+
+// closesBefore reports whether the limit closes c before another connection of an equal client.
+func (c *conn) closesBefore(other *conn) bool {
+	if favored := other.favored.Load(); favored != c.favored.Load() {
+		return favored
+	}
+	return c.active.Load() < other.active.Load()
 }
 
 // AfterClose arranges for f to be called when c, which must come from a listener of this package, is closed later.
@@ -127,7 +144,7 @@ func (l *listener) quietestLocked() (excess *conn) {
 			excess = nil
 		}
 		for c := range conns {
-			if excess == nil || c.active.Load() < excess.active.Load() {
+			if excess == nil || c.closesBefore(excess) {
 				excess = c
 			}
 		}

@@ -55,6 +55,9 @@ func TestQuietestConnectionOfLargestClientIsClosed(t *testing.T) {
 	accepted[0].Close()
 	connect(2)
 	closed(0, 2, 3)
+	Favor(accepted[1]) // the quietest of its client
+	connect(2)
+	closed(0, 2, 3, 5)
 }
 
 func TestFullPoolClosesAtTheFullestListener(t *testing.T) {
