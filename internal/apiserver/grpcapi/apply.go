@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/keyed"
 )
 
 const (
@@ -78,7 +79,7 @@ type application struct {
 	namespace    string
 	options      api.WriteOptions
 	validateOnly bool
-	parser       chan struct{}
+	parser       *parser
 }
 
 // step is an object of a manifest that has passed its check.
@@ -120,15 +121,38 @@ func (a *application) parseInTurn(ctx context.Context, manifest string) ([]docum
 	if len(manifest) <= smallManifest {
 		return parse(manifest)
 	}
-	select {
-	case a.parser <- struct{}{}:
-		defer func() { <-a.parser }()
-		return parse(manifest)
-	case <-time.After(objectTime):
-		return nil, apierr.TooManyRequests("this member is busy with other large manifests; try again later", time.Second)
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	release, err := a.parser.acquire(ctx, a.user)
+	if err != nil {
+		return nil, err
 	}
+	defer release()
+	return parse(manifest)
+}
+
+// parser admits one large manifest at a time. Users take turns. Its zero value is ready.
+type parser struct {
+	users keyed.Slots[string]
+	all   keyed.Slots[struct{}]
+}
+
+// acquire waits for the user's turn, for at most objectTime.
+func (p *parser) acquire(ctx context.Context, u api.User) (release func(), _ error) {
+	waiting, cancel := context.WithTimeout(ctx, objectTime)
+	defer cancel()
+	busy := apierr.TooManyRequests("this member is busy with other large manifests; try again later", time.Second)
+	releaseUser, ok := p.users.Acquire(waiting.Done(), u.QuotaName(), 1)
+	if !ok {
+		return nil, cmp.Or(ctx.Err(), error(busy))
+	}
+	releaseAll, ok := p.all.Acquire(waiting.Done(), struct{}{}, 1)
+	if !ok {
+		releaseUser()
+		return nil, cmp.Or(ctx.Err(), error(busy))
+	}
+	return func() {
+		releaseAll()
+		releaseUser()
+	}, nil
 }
 
 // parse returns the objects of a manifest.

@@ -25,8 +25,7 @@ type Service struct {
 	// user returns the identity of the caller.
 	user   func(context.Context) (api.User, error)
 	frames api.Frames[eventID]
-	// parser admits one large manifest at a time.
-	parser chan struct{}
+	parser *parser
 	// Unread is how long a send to a stream may block because the client does not read.
 	Unread time.Duration
 	// Audit gets an entry for each object that Apply writes. It may be nil.
@@ -39,7 +38,7 @@ type Service struct {
 // NewService returns a Service for s. user returns the identity of the caller.
 func NewService(s *apiserver.Server, user func(context.Context) (api.User, error)) *Service {
 	unlimited := func(api.User) (func(), error) { return func() {}, nil }
-	return &Service{s: s, user: user, parser: make(chan struct{}, 1), Unread: time.Minute, EnterWrite: unlimited}
+	return &Service{s: s, user: user, parser: new(parser), Unread: time.Minute, EnterWrite: unlimited}
 }
 
 // call is what all calls about objects have in common.
