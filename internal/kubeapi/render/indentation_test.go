@@ -44,3 +44,16 @@ func TestIndentationIsLimited(t *testing.T) {
 		}
 	}
 }
+
+func TestManyValuesAreNotConvertedToYAML(t *testing.T) {
+	for count, converted := range map[int]bool{2000: true, 200_000: false} {
+		var out bytes.Buffer
+		obj := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Args: make([]string, count)}}}}
+		if err := render.Object(&out, render.Form{Media: api.MediaYAML}, obj); err != nil {
+			t.Fatal(err)
+		}
+		if got := out.Bytes()[0] != '{'; got != converted {
+			t.Errorf("%d values are converted: %v, want %v", count, got, converted)
+		}
+	}
+}

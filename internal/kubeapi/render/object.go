@@ -144,4 +144,29 @@ func indent(b []byte) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-func toYAML(b []byte) ([]byte, error) { return yaml.JSONToYAML(b) }
+// The conversion to YAML takes about 650 bytes for each key and value.
+const (
+	maxYAMLNodes = 100_000
+	fewYAMLNodes = 1000
+)
+
+// converting admits one conversion of more than fewYAMLNodes at a time.
+var converting sync.Mutex
+
+// toYAML converts JSON to YAML. It returns a document of more than maxYAMLNodes unchanged, because JSON is valid YAML.
+func toYAML(b []byte) ([]byte, error) {
+	nodes := 0 // an upper bound
+	for _, c := range b {
+		if c == ',' || c == ':' || c == '[' || c == '{' {
+			nodes++
+		}
+	}
+	if nodes > maxYAMLNodes {
+		return b, nil
+	}
+	if nodes > fewYAMLNodes {
+		converting.Lock()
+		defer converting.Unlock()
+	}
+	return yaml.JSONToYAML(b)
+}
