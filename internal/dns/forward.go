@@ -53,8 +53,9 @@ type asker struct {
 }
 
 type upstream struct {
-	addr netip.AddrPort
-	down atomic.Int64 // considered unresponsive until then, in Unix nanoseconds
+	addr    netip.AddrPort
+	down    atomic.Int64 // considered unresponsive until then, in Unix nanoseconds; 0 once it has answered
+	probing atomic.Bool
 }
 
 // question is the key that an answer depends on. The name is in lower case.
@@ -265,7 +266,9 @@ func (f *forwarder) resolve(ctx context.Context, upstreams []*upstream, key ques
 				break
 			}
 			if err != nil {
-				u.down.Store(time.Now().Add(downFor).UnixNano())
+				if len(upstreams) > 1 {
+					f.suspect(ctx, u)
+				}
 				errs = append(errs, err)
 				continue
 			}
@@ -285,6 +288,26 @@ func (f *forwarder) resolve(ctx context.Context, upstreams []*upstream, key ques
 		return poor, nil
 	}
 	return nil, errors.Join(append(errs, errNobody)...)
+}
+
+// suspect marks an upstream that has failed as down, if it fails a neutral question too. One name can fail at a healthy upstream, and any pod
+// can ask for that name. The other upstreams may lack the local names, or a filter. An upstream that is still down needs no further proof.
+func (f *forwarder) suspect(ctx context.Context, u *upstream) {
+	markDown := func() { u.down.Store(time.Now().Add(downFor).UnixNano()) }
+	if u.down.Load() != 0 {
+		markDown()
+		return
+	}
+	if u.probing.Swap(true) {
+		return
+	}
+	go func() { // exchange has a time limit
+		defer u.probing.Store(false)
+		root := dns.Question{Name: ".", Qtype: dns.TypeNS, Qclass: dns.ClassINET}
+		if _, err := f.exchange(context.WithoutCancel(ctx), u, question{rd: true}, root); err != nil {
+			markDown()
+		}
+	}()
 }
 
 // order returns the upstreams in the order in which to ask them.

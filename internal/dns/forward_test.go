@@ -136,7 +136,7 @@ func TestForward(t *testing.T) {
 // simulation is a forwarder whose upstreams need no sockets, so that it can run in fake time.
 type simulation struct {
 	*forwarder
-	asked []int // by upstream
+	asked []int // by upstream, without the probes
 }
 
 func simulate(answers ...func(*dns.Msg, bool) *dns.Msg) *simulation {
@@ -147,7 +147,9 @@ func simulate(answers ...func(*dns.Msg, bool) *dns.Msg) *simulation {
 	}
 	s.set(addrs)
 	s.send = func(ctx context.Context, network string, u *upstream, req *dns.Msg) (*dns.Msg, error) {
-		s.asked[u.addr.Port()]++
+		if req.Question[0].Name != "." {
+			s.asked[u.addr.Port()]++
+		}
 		if m := answers[u.addr.Port()](req, network == "tcp"); m != nil {
 			return m, nil
 		}
@@ -176,13 +178,33 @@ func TestFailover(t *testing.T) {
 			asked []int
 		}{
 			{"at first", 0, []int{1, 1}},
-			{"while the dead upstream is tried last", downFor - time.Second, []int{1, 2}},
+			{"while the dead upstream is tried last", downFor, []int{1, 2}}, // the probe has taken a second
 			{"afterwards", time.Second, []int{2, 3}},
+			{"without another probe", 0, []int{2, 4}},
 		} {
 			time.Sleep(step.after)
 			if got := s.answer(t.Context(), "a.test."); got != "NOERROR: 0 IN A 192.0.2.2" || !slices.Equal(s.asked, step.asked) {
 				t.Errorf("%s: got %s; the upstreams were asked %v times, want %v", step.name, got, s.asked, step.asked)
 			}
+		}
+	})
+}
+
+func TestOneSlowNameDemotesNoUpstream(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		local := func(req *dns.Msg, tcp bool) *dns.Msg {
+			if req.Question[0].Name == "slow.test." {
+				return nil
+			}
+			return says("nas.test. 0 IN A 192.0.2.1")(req, tcp)
+		}
+		s := simulate(local, says("nas.test. 0 IN A 192.0.2.2"))
+		s.answer(t.Context(), "slow.test.")
+		for range 3 {
+			if got := s.answer(t.Context(), "nas.test."); got != "NOERROR: 0 IN A 192.0.2.1" {
+				t.Errorf("got %s, want the answer of the first upstream", got)
+			}
+			time.Sleep(time.Second)
 		}
 	})
 }
