@@ -157,6 +157,25 @@ func TestUnfinishedSnapshotLeavesNoData(t *testing.T) {
 	})
 }
 
+func TestContentsDoNotPileUpOnAStoppedNode(t *testing.T) {
+	withSnapshots(t, func(_ *testing.T, w snapshotCluster) {
+		const limit = 32
+		w.fail(errNodeDown, nil)
+		for i := range limit + 5 {
+			name := fmt.Sprint("s", i)
+			w.take(name, "")
+			w.delete(snapshots.Resource, "default", name)
+			pass(time.Second)
+		}
+		w.take("last", "")
+		w.wantProblem("last", "must first remove the namespace's deleted snapshots")
+		w.fail(nil, nil)
+		pass(time.Hour)
+		w.wantReady("last")
+		w.wantObjects(1, 1)
+	})
+}
+
 func TestRefusedSnapshotIsNotRepeated(t *testing.T) {
 	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
 		w.fail(apierr.New(apierr.ErrInvalid, "the pause is too short"), nil)

@@ -9,6 +9,9 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/controllers"
+	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
 )
@@ -259,8 +262,14 @@ func TestLoweredRequestFreesNoReplica(t *testing.T) {
 }
 
 func TestVolumesDoNotPileUpOnAStoppedNode(t *testing.T) {
-	inFakeTime(t, func(t *testing.T, c *cluster) {
+	t.Run("in a new cluster", func(t *testing.T) { testVolumesOnAStoppedNode(t, 0) })
+	t.Run("after a restore of the state", func(t *testing.T) { testVolumesOnAStoppedNode(t, 1) })
+}
+
+func testVolumesOnAStoppedNode(t *testing.T, rewound uint64) {
+	faketime.Test(t, func(t *testing.T) {
 		const limit = 32
+		c := newCluster(t, func(cfg *controllers.Config) { cfg.Rewound = func(*store.Snapshot) uint64 { return rewound } })
 		c.withRoom()
 		c.make(&corev1.ResourceQuota{}, `{metadata: {name: disk, namespace: default}, spec: {hard: {persistentvolumeclaims: "2"}}}`)
 		c.stop("n1", 0)

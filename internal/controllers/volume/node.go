@@ -154,7 +154,9 @@ func awaitsTrash(s *store.Snapshot, v *corev1.PersistentVolume) bool {
 		return false
 	}
 	deletes := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete
-	return deletes && slices.Contains(v.Finalizers, claims.DataFinalizer) && !claims.HeldFromTrash(v)
+	// After a restore of the state, every new volume is held until its node has answered.
+	isHeld := claims.HeldFromTrash(v) && !claims.HoldOf(v).New
+	return deletes && slices.Contains(v.Finalizers, claims.DataFinalizer) && !isHeld
 }
 
 // lacksRoom returns why a node cannot give more bytes to its volumes, or "".

@@ -187,6 +187,29 @@ func sourceOf(s *store.Snapshot, snap *snapshots.Snapshot) (*corev1.PersistentVo
 	return claim, v, nil
 }
 
+// maxDeleted limits the deleted contents of a namespace that wait for one node. A user can remove the finalizers of a snapshot, whose
+// content then counts against no quota.
+const maxDeleted = 32
+
+// checkDeleted returns an error while a namespace's new snapshots on a node must wait.
+func checkDeleted(s *store.Snapshot, namespace, node string) error {
+	all, err := snapshots.Contents(s)
+	if err != nil {
+		return err
+	}
+	count := 0
+	for _, content := range all {
+		at, _ := snapshots.PlaceOf(content)
+		if content.DeletionTimestamp != nil && content.Spec.VolumeSnapshotRef.Namespace == namespace && at.Node == node {
+			count++
+		}
+	}
+	if count >= maxDeleted {
+		return fmt.Errorf("node %s must first remove the namespace's deleted snapshots: check that the node is ready", node)
+	}
+	return nil
+}
+
 // createContent protects a snapshot and its claim, and then creates the content.
 func (c *controller) createContent(ctx context.Context, s *store.Snapshot, snap *snapshots.Snapshot, classes []*snapshots.Class) error {
 	claim, v, err := sourceOf(s, snap)
@@ -199,6 +222,9 @@ func (c *controller) createContent(ctx context.Context, s *store.Snapshot, snap 
 	class, err := chooseClass(snap, classes)
 	if err != nil {
 		return err
+	}
+	if err := checkDeleted(s, snap.Namespace, claims.Home(v)); err != nil {
+		return errors.Join(err, c.reportRefusal(ctx, snap, err)) // the error causes a retry
 	}
 	if snap.Spec.VolumeSnapshotClassName == nil || !isProtected(snap, sourceFinalizer) {
 		return c.editSnapshot(ctx, s, snap, func(obj *api.Dynamic) {
