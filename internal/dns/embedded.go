@@ -78,6 +78,9 @@ func (e *Embedded) Run(ctx context.Context, udp net.PacketConn, tcp net.Listener
 			}
 		}
 	}
+	if e.forward != nil {
+		defer e.forward.probes.Wait()
+	}
 	return runAll(ctx, transports(udp, connlimit.Listener(tcp, maxEmbeddedConns), handler))
 }
 

@@ -43,6 +43,8 @@ type forwarder struct {
 	free    int           // how many more questions may be forwarded
 	waiting map[asker]int // the questions being forwarded, by client and, without an address, by namespace
 
+	probes sync.WaitGroup // each ends within cfg.Attempt
+
 	forwarded, hits, failures atomic.Uint64
 }
 
@@ -290,24 +292,25 @@ func (f *forwarder) resolve(ctx context.Context, upstreams []*upstream, key ques
 	return nil, errors.Join(append(errs, errNobody)...)
 }
 
-// suspect marks an upstream that has failed as down, if it fails a neutral question too. One name can fail at a healthy upstream, and any pod
-// can ask for that name. The other upstreams may lack the local names, or a filter. An upstream that is still down needs no further proof.
+// suspect asks an upstream that has failed a neutral question, and marks the upstream as down if that fails too. A healthy upstream can
+// fail for one name, and any pod can ask for that name. The other upstreams may lack the local names, or a filter.
 func (f *forwarder) suspect(ctx context.Context, u *upstream) {
 	markDown := func() { u.down.Store(time.Now().Add(downFor).UnixNano()) }
-	if u.down.Load() != 0 {
+	if u.down.Load() != 0 { // it has not answered since its last outage, so other queries should not wait for the probe
 		markDown()
-		return
 	}
 	if u.probing.Swap(true) {
 		return
 	}
-	go func() { // exchange has a time limit
+	f.probes.Go(func() {
 		defer u.probing.Store(false)
 		root := dns.Question{Name: ".", Qtype: dns.TypeNS, Qclass: dns.ClassINET}
 		if _, err := f.exchange(context.WithoutCancel(ctx), u, question{rd: true}, root); err != nil {
 			markDown()
+		} else {
+			u.down.Store(0)
 		}
-	}()
+	})
 }
 
 // order returns the upstreams in the order in which to ask them.

@@ -172,6 +172,7 @@ func (s *simulation) answer(ctx context.Context, name string) string {
 func TestFailover(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := simulate(silent, says("a.test. 0 IN A 192.0.2.2"))
+		defer s.probes.Wait()
 		for _, step := range []struct {
 			name  string
 			after time.Duration
@@ -180,7 +181,7 @@ func TestFailover(t *testing.T) {
 			{"at first", 0, []int{1, 1}},
 			{"while the dead upstream is tried last", downFor, []int{1, 2}}, // the probe has taken a second
 			{"afterwards", time.Second, []int{2, 3}},
-			{"without another probe", 0, []int{2, 4}},
+			{"during the next probe", 0, []int{2, 4}},
 		} {
 			time.Sleep(step.after)
 			if got := s.answer(t.Context(), "a.test."); got != "NOERROR: 0 IN A 192.0.2.2" || !slices.Equal(s.asked, step.asked) {
@@ -199,12 +200,13 @@ func TestOneSlowNameDemotesNoUpstream(t *testing.T) {
 			return says("nas.test. 0 IN A 192.0.2.1")(req, tcp)
 		}
 		s := simulate(local, says("nas.test. 0 IN A 192.0.2.2"))
-		s.answer(t.Context(), "slow.test.")
-		for range 3 {
+		for _, down := range []int64{0, 1} { // 1 stands for an outage long ago
+			(*s.upstreams.Load())[0].down.Store(down)
+			s.answer(t.Context(), "slow.test.")
+			s.probes.Wait()
 			if got := s.answer(t.Context(), "nas.test."); got != "NOERROR: 0 IN A 192.0.2.1" {
-				t.Errorf("got %s, want the answer of the first upstream", got)
+				t.Errorf("down %d: got %s, want the answer of the first upstream", down, got)
 			}
-			time.Sleep(time.Second)
 		}
 	})
 }
@@ -212,6 +214,7 @@ func TestOneSlowNameDemotesNoUpstream(t *testing.T) {
 func TestSilentUpstreamsAreAskedTwice(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := simulate(silent, silent)
+		defer s.probes.Wait()
 		if got := s.answer(t.Context(), "a.test."); got != "failed" || !slices.Equal(s.asked, []int{2, 2}) {
 			t.Errorf("got %s; the upstreams were asked %v times", got, s.asked)
 		}

@@ -181,6 +181,7 @@ func (s *Server) Run(ctx context.Context) error {
 	for _, l := range s.listens {
 		servers = append(servers, transports(s.withFastPath(l.udp), l.tcp, handler)...)
 	}
+	defer s.forward.probes.Wait()
 	return runAll(ctx, servers)
 }
 
