@@ -169,7 +169,8 @@ func checkNamespaceLabels(p *planner) error {
 	var missing []string
 	for key, value := range p.savedNamespace.GetLabels() {
 		now, exists := present.GetLabels()[key]
-		if !exists || now != value {
+		changed := now != value && key != enforce // the administrator may have chosen a stricter level
+		if !exists || changed {
 			missing = append(missing, key+"="+value)
 		}
 	}
