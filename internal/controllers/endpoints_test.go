@@ -231,7 +231,7 @@ func TestEndpointsObjectLosesItsLastPod(t *testing.T) {
 		c.node("n1")
 		c.make(&corev1.Service{}, `{metadata: {name: web, namespace: default},
 			spec: {selector: {app: web}, publishNotReadyAddresses: true, ports: [{port: 80}]}}`)
-		for round := range 10 {
+		for round := range 10 { // the controller of Endpoints objects may or may not see both slices
 			c.make(&corev1.Pod{}, `{metadata: {name: web, namespace: default, labels: {app: web}},
 				spec: {containers: [{name: c, image: web}]}}`)
 			time.Sleep(time.Minute)

@@ -170,7 +170,7 @@ func TestContentsDoNotPileUpOnAStoppedNode(t *testing.T) {
 		w.take("last", "")
 		w.wantProblem("last", "must first remove the namespace's deleted snapshots")
 		w.fail(nil, nil)
-		pass(time.Hour)
+		pass(aWhile)
 		w.wantReady("last")
 		w.wantObjects(1, 1)
 	})

@@ -59,9 +59,13 @@ func Objects(w reconcile.Writer) reconcile.Controller {
 // ofServiceSlice ignores the deletion of a slice that has outlived its Service. By then, the Service's name may belong to an Endpoints
 // object that a user wrote.
 func ofServiceSlice(e store.Event, s *store.Snapshot) []reconcile.Key {
-	return slices.DeleteFunc(ofSlice(managedBy)(e, s), func(k reconcile.Key) bool {
+	keys := ofSlice(managedBy)(e, s)
+	if e.New != nil {
+		return keys
+	}
+	return slices.DeleteFunc(keys, func(k reconcile.Key) bool {
 		_, hasService := s.Get(api.Key{Resource: "services", Namespace: k.Namespace, Name: k.Name})
-		return e.New == nil && !hasService
+		return !hasService
 	})
 }
 

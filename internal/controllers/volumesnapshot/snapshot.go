@@ -89,16 +89,22 @@ func (c *controller) reconcileSnapshot(ctx context.Context, s *store.Snapshot, k
 	default:
 		err = c.bind(ctx, s, snap, content)
 	}
-	if errors.As(err, &refusalError{}) {
-		return 0, c.reportRefusal(ctx, snap, err)
+	if refused, ok := errors.AsType[refusalError](err); ok {
+		return refused.retry, c.reportRefusal(ctx, snap, err)
 	}
 	return 0, err
 }
 
-// refusalError says why a snapshot gets no data. A retry does not help.
-type refusalError struct{ error }
+// refusalError says why a snapshot gets no data.
+type refusalError struct {
+	error
+	// retry is when to look again. It is 0 if only a change of the snapshot's objects can help.
+	retry time.Duration
+}
 
-func refusal(format string, args ...any) error { return refusalError{fmt.Errorf(format, args...)} }
+func refusal(format string, args ...any) error {
+	return refusalError{error: fmt.Errorf(format, args...)}
+}
 
 // serves reports whether a snapshot is for the built-in driver. content may be nil.
 func serves(s *store.Snapshot, snap *snapshots.Snapshot, content *snapshots.Content, classes []*snapshots.Class) bool {
@@ -205,7 +211,10 @@ func checkDeleted(s *store.Snapshot, namespace, node string) error {
 		}
 	}
 	if count >= maxDeleted {
-		return fmt.Errorf("node %s must first remove the namespace's deleted snapshots: check that the node is ready", node)
+		return refusalError{
+			error: fmt.Errorf("node %s must first remove the namespace's deleted snapshots: check that the node is ready", node),
+			retry: 10 * time.Second,
+		}
 	}
 	return nil
 }
@@ -224,7 +233,7 @@ func (c *controller) createContent(ctx context.Context, s *store.Snapshot, snap 
 		return err
 	}
 	if err := checkDeleted(s, snap.Namespace, claims.Home(v)); err != nil {
-		return errors.Join(err, c.reportRefusal(ctx, snap, err)) // the error causes a retry
+		return err
 	}
 	if snap.Spec.VolumeSnapshotClassName == nil || !isProtected(snap, sourceFinalizer) {
 		return c.editSnapshot(ctx, s, snap, func(obj *api.Dynamic) {

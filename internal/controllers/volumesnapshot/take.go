@@ -185,7 +185,7 @@ func (c *controller) request(
 	case errors.Is(err, apierr.ErrConflict):
 		return data, errWaiting
 	case errors.Is(err, apierr.ErrInvalid), errors.Is(err, apierr.ErrForbidden):
-		return data, refusalError{err}
+		return data, refusalError{error: err}
 	case errors.Is(err, apierr.ErrMethodNotAllowed): // an update keeps its pods stopped until the attempts end
 		return data, refusal("node %s is too old for snapshots: upgrade its noded, and take another snapshot", at.Node)
 	default:
