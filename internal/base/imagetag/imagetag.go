@@ -36,10 +36,10 @@ func Find(current string, tags []string) Newer {
 	return Newer{Patch: cmp.Or(all[Patch]...), Minor: cmp.Or(all[Minor]...), Major: cmp.Or(all[Major]...)}
 }
 
-// maxSuccessors limits the successors for one size of step. A parsed tag takes up to a kilobyte, and a list can have 300,000.
-const maxSuccessors = 1000
+// MaxSuccessors limits the successors for one size of step. A parsed tag takes up to a kilobyte, and a list can have 300,000.
+const MaxSuccessors = 1000
 
-// Successors returns up to 1,000 successors of current among tags for each size of step, the newest first.
+// Successors returns up to MaxSuccessors successors of current among tags for each size of step, the newest first.
 func Successors(current string, tags []string) map[Step][]string {
 	from, ok := parse(current)
 	if !ok {
@@ -56,7 +56,7 @@ func Successors(current string, tags []string) map[Step][]string {
 			continue
 		}
 		later[step] = append(later[step], v)
-		if len(later[step]) == 2*maxSuccessors {
+		if len(later[step]) == 2*MaxSuccessors {
 			later[step] = newest(later[step])
 		}
 	}
@@ -69,10 +69,10 @@ func Successors(current string, tags []string) map[Step][]string {
 	return all
 }
 
-// newest sorts versions, the newest first, and returns up to maxSuccessors.
+// newest sorts versions, the newest first, and returns up to MaxSuccessors.
 func newest(versions []version) []version {
 	slices.SortStableFunc(versions, func(a, b version) int { return b.compare(a) })
-	return versions[:min(len(versions), maxSuccessors)]
+	return versions[:min(len(versions), MaxSuccessors)]
 }
 
 // Pattern returns a tag with # for each number. A successor has the same pattern, which is a quick way to thin out a long list.

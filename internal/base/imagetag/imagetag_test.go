@@ -70,7 +70,7 @@ func TestSuccessorsAreLimited(t *testing.T) {
 		}
 	}
 	all := Successors("1.0.0", tags)
-	if got := all[Minor]; len(got) != maxSuccessors || got[0] != "1.49.99" || got[maxSuccessors-1] != "1.40.0" {
+	if got := all[Minor]; len(got) != MaxSuccessors || got[0] != "1.49.99" || got[MaxSuccessors-1] != "1.40.0" {
 		t.Errorf("got %d minor steps, from %s to %s", len(got), got[0], got[len(got)-1])
 	}
 	if len(all[Patch]) != 99 || len(all[Major]) != 1 {

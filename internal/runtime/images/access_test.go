@@ -174,3 +174,19 @@ func TestTemplatesCountForTheirNamespace(t *testing.T) {
 		t.Error("another namespace:", err)
 	}
 }
+
+func TestFullShareTakesNoFurtherLogin(t *testing.T) {
+	b := newBench(t)
+	b.push(t, "secret:1", two())
+	pull := func(password string) error {
+		b.reg.RequireLogin("me", password)
+		_, err := b.Pull(t.Context(), b.host+"/secret:1", Auth{For: b.host, Username: "me", Password: password})
+		return err
+	}
+	must(0, pull("old"))(t)
+	b.catalog.cfg.MaxIndex = 1
+	must(0, pull("old"))(t)
+	if err := pull("new"); err == nil || !strings.Contains(err.Error(), "index is full") {
+		t.Errorf("got %v, want an error about the full index", err)
+	}
+}

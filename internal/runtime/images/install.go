@@ -105,7 +105,7 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 // for an owner whose share of the index is full.
 func (in *installer) checkRoom(images records, owner string, b *bundle, n naming) error {
 	old := images[b.manifest.Config.Digest]
-	if old != nil && old.hasNames(n) && len(admit(old, n.logins)) <= len(old.Logins) {
+	if old != nil && old.hasNames(n) && !old.gainsLogins(n) {
 		return nil
 	}
 	isPull := !n.importing && len(n.imported) == 0 && n.stamp == ""
@@ -147,6 +147,8 @@ func (r *record) covers(next *record, n naming) bool {
 	hasContent := slices.Equal(r.Layers, next.Layers) && containsAll(r.documents(), next.documents())
 	return hasContent && r.hasNames(n) && slices.Equal(admit(r, n.logins), r.Logins)
 }
+
+func (r *record) gainsLogins(n naming) bool { return len(admit(r, n.logins)) > len(r.Logins) }
 
 func (r *record) hasNames(n naming) bool {
 	return containsAll(r.Tags, n.tags) && containsAll(r.Digests, n.digests) && containsAll(r.Imported, n.imported)

@@ -80,6 +80,7 @@ func (s tagSearch) createdOf(ctx context.Context, running string) (time.Time, er
 
 // first returns the first of the candidates that is an update, or "".
 func (s tagSearch) first(ctx context.Context, step imagetag.Step, candidates []string) (tag string, gaveUp bool, _ error) {
+	isCut := len(candidates) == imagetag.MaxSuccessors
 	for looked := 0; len(candidates) > 0 && looked < maxCandidates; looked++ {
 		tag := candidates[0]
 		candidates = candidates[1:]
@@ -93,7 +94,7 @@ func (s tagSearch) first(ctx context.Context, step imagetag.Step, candidates []s
 			candidates = slices.DeleteFunc(candidates, func(other string) bool { return imagetag.SameSeries(tag, other) })
 		}
 	}
-	return "", len(candidates) > 0, nil
+	return "", isCut || len(candidates) > 0, nil
 }
 
 func (s tagSearch) describe(ctx context.Context, tag string) (b build, err error) {
