@@ -452,7 +452,7 @@ func copyFile(from, to string) error {
 // Mountpoint creates a mount point in a volume of Files, or in a SubPath of such a volume. source, or its part sub, is what
 // will be mounted: a directory or file of the node; "" means a directory. The container runtime cannot
 // create it, because these volumes are mounted read-only. The mount point survives updates of the files.
-func (s *Store) Mountpoint(podID, volume, path, source, sub string) error {
+func (s *Store) Mountpoint(ctx context.Context, podID, volume, path, source, sub string) error {
 	if !filepath.IsLocal(path) || strings.HasPrefix(path, "..") {
 		return fmt.Errorf(`nothing can be mounted at %q in this volume: the name begins with ".."`, path)
 	}
@@ -472,7 +472,7 @@ func (s *Store) Mountpoint(podID, volume, path, source, sub string) error {
 		}
 		dir = fi.IsDir()
 	}
-	unlock, err := s.locks.lockPod(context.Background(), podID) // place copies the volume's files
+	unlock, err := s.locks.lockPod(ctx, podID) // place copies the volume's files
 	if err != nil {
 		return err
 	}

@@ -64,7 +64,7 @@ func TestSubPath(t *testing.T) {
 	}
 	outer := apply(t, s, Volume{Name: "v", Files: files("key", "x")})["v"]
 	for sub, want := range map[string]os.FileMode{"x": os.ModeDir, "in": 0} {
-		if err := s.Mountpoint("pod-1", outer, sub, vol, sub); err != nil {
+		if err := s.Mountpoint(t.Context(), "pod-1", outer, sub, vol, sub); err != nil {
 			t.Fatal(err)
 		}
 		if st, err := os.Lstat(filepath.Join(outer, sub)); err != nil || st.Mode().Type() != want {
@@ -137,7 +137,7 @@ func TestSubPathOfAMissingKey(t *testing.T) {
 		if mode(t, first) != 0o755 || mode(t, second) != 0o755 {
 			t.Errorf("%s: modes %v, %v", key, mode(t, first), mode(t, second))
 		}
-		if err := s.Mountpoint("pod-1", first, "point", "", ""); err != nil {
+		if err := s.Mountpoint(t.Context(), "pod-1", first, "point", "", ""); err != nil {
 			t.Fatal(err)
 		}
 		if entries, err := os.ReadDir(second); err != nil || len(entries) != 0 {
@@ -179,7 +179,7 @@ func TestSubPathOfADirectoryOutlivesUpdates(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := s.Mountpoint("pod-1", dir, "sub", inner, ""); err != nil {
+		if err := s.Mountpoint(t.Context(), "pod-1", dir, "sub", inner, ""); err != nil {
 			t.Fatal(err)
 		}
 		read := mountOver(t, inner, filepath.Join(dir, "sub"))
@@ -269,7 +269,7 @@ func TestMountsInFilesOutliveUpdates(t *testing.T) {
 			s := open(t)
 			vol := apply(t, s, Volume{Name: "v", Files: files("a", "1", "d/b", "1", "d/e/f", "1")})["v"]
 			for range 2 { // after a restart, the mount point already exists
-				if err := s.Mountpoint("pod-1", vol, tt.point, tt.source, ""); err != nil {
+				if err := s.Mountpoint(t.Context(), "pod-1", vol, tt.point, tt.source, ""); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -299,7 +299,7 @@ func TestMountsInFilesOutliveUpdates(t *testing.T) {
 	vol := apply(t, s, Volume{Name: "v", Files: files("a", "1", "d/b", "1")})["v"]
 	for point, source := range map[string]string{"../x": inner, "..data/x": inner, "/x": inner, "a": inner, "d": file, "a/x": inner,
 		"none": filepath.Join(inner, "none")} {
-		if err := s.Mountpoint("pod-1", vol, point, source, ""); err == nil {
+		if err := s.Mountpoint(t.Context(), "pod-1", vol, point, source, ""); err == nil {
 			t.Errorf("a mount point at %s", point)
 		}
 	}
@@ -308,7 +308,7 @@ func TestMountsInFilesOutliveUpdates(t *testing.T) {
 	}
 	// A subPath is an empty directory before its key is added, and after the key is removed.
 	for _, source := range []string{inner, file, inner} {
-		if err := s.Mountpoint("pod-1", vol, "d/key", source, ""); err != nil {
+		if err := s.Mountpoint(t.Context(), "pod-1", vol, "d/key", source, ""); err != nil {
 			t.Fatal(err)
 		}
 		if got := mountOver(t, source, filepath.Join(vol, "d/key"))(filepath.Join(vol, "d/b")); got != "1" {

@@ -401,7 +401,7 @@ func TestFilesAndFreeMemoryExcludeEachOther(t *testing.T) {
 		if err := s.FreeMemory("pod-1"); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("FreeMemory has not waited: %v", err)
 		}
-		if err := s.Mountpoint("pod-1", t.TempDir(), "point", "", ""); !errors.Is(err, context.DeadlineExceeded) {
+		if err := s.Mountpoint(t.Context(), "pod-1", t.TempDir(), "point", "", ""); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Mountpoint has not waited: %v", err)
 		}
 	})
@@ -465,7 +465,7 @@ func TestSameFilesAreNotTouched(t *testing.T) {
 	}
 	defer unix.Close(fd)
 	for _, point := range []string{"a", "new"} {
-		if err := s.Mountpoint("pod-1", vol, point, source, ""); err != nil {
+		if err := s.Mountpoint(t.Context(), "pod-1", vol, point, source, ""); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := unix.InotifyAddWatch(fd, filepath.Join(vol, point), unix.IN_MODIFY|unix.IN_ATTRIB|unix.IN_CLOSE_WRITE); err != nil {

@@ -296,7 +296,9 @@ func (f fakeVolumes) SubPath(_ context.Context, podID, mount, volume, sub string
 
 func (f fakeVolumes) Fill(context.Context, volumes.Fill) (int, error) { return 0, nil }
 
-func (f fakeVolumes) Mountpoint(podID, volume, path, source, sub string) error { return nil }
+func (f fakeVolumes) Mountpoint(_ context.Context, podID, volume, path, source, sub string) error {
+	return nil
+}
 func (f fakeVolumes) PrepareSubPath(volume, sub string) (int, error) {
 	return strings.Count(sub, "/") + 1, nil
 }

@@ -140,13 +140,14 @@ func checkImageMounts(p *podRecord, name string) error {
 	}
 	count := 0
 	for _, c := range everyContainer(p.pod) {
-		before := count
+		own := 0
 		for _, m := range c.VolumeMounts {
 			if p.state.imageVolume(m.Name) != nil {
-				count++
+				own++
 			}
 		}
-		if c.Name == name && count > max(before, maxImageMounts) {
+		count += own
+		if c.Name == name && own > 0 && count > maxImageMounts {
 			return fmt.Errorf("the pod has more than %d volumeMounts of image volumes; mount a common directory", maxImageMounts)
 		}
 	}

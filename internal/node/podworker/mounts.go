@@ -126,7 +126,7 @@ type place struct {
 // mountpoints creates the targets of mounts inside volumes with files from the API, because the
 // container sees these volumes read-only. filled has their sources. A target cannot identify them: another mount may
 // have the same target, and Mountpoint is safe only where no container can write.
-func (b configBuilder) mountpoints(uid string, filled []string, img images.Image, cfg *runtime.ContainerConfig) error {
+func (b configBuilder) mountpoints(ctx context.Context, uid string, filled []string, img images.Image, cfg *runtime.ContainerConfig) error {
 	mounts := slices.Clone(cfg.Mounts)
 	for _, v := range cfg.Volumes {
 		mounts = append(mounts, runtime.Mount{Target: v})
@@ -144,7 +144,7 @@ func (b configBuilder) mountpoints(uid string, filled []string, img images.Image
 		if !outer.filled {
 			continue
 		}
-		err := b.volumes.store.Mountpoint(uid, outer.source, strings.TrimPrefix(inner.at, outer.at+"/"),
+		err := b.volumes.store.Mountpoint(ctx, uid, outer.source, strings.TrimPrefix(inner.at, outer.at+"/"),
 			inner.source, inner.sub)
 		if err != nil {
 			return fmt.Errorf("mount %s below %s: %w", inner.at, outer.at, err)

@@ -252,7 +252,7 @@ func (b configBuilder) container(
 	if err := b.devices.addTo(ctx, p.pod, spec, options.CDIDevices, &cfg); err != nil {
 		return cfg, err
 	}
-	return cfg, b.mountpoints(p.uid(), filled, *img, &cfg)
+	return cfg, b.mountpoints(ctx, p.uid(), filled, *img, &cfg)
 }
 
 // envSources returns the sources of variables for the current version of the pod.

@@ -31,7 +31,7 @@ type Volumes interface {
 	SubPath(ctx context.Context, podID, mount, volume, sub string) (string, error)
 	// Mountpoint creates a mount point in such a volume for source, a file or directory of the
 	// node, or for its part sub; "" means a directory. Updates of the files keep it.
-	Mountpoint(podID, volume, path, source, sub string) error
+	Mountpoint(ctx context.Context, podID, volume, path, source, sub string) error
 	// Fill copies files into a volume if it is empty, and returns their number.
 	Fill(ctx context.Context, f volumes.Fill) (int, error)
 	// FreeMemory discards a pod's volumes in memory. It is fast, and it is no error if there are none.
