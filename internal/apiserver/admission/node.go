@@ -176,7 +176,8 @@ func ownPod(r *Request) error {
 	if !ok {
 		return nil
 	}
-	if podstate.Done(old) && pod.Status.Phase != old.Status.Phase { // a revived pod would displace its replacement
+	// A revived pod would displace its replacement. A session's report gets a conflict earlier; this covers requests over HTTPS.
+	if podstate.Done(old) && pod.Status.Phase != old.Status.Phase {
 		return fmt.Errorf("change status.phase: the phase %s is final", old.Status.Phase)
 	}
 	pod.Status.Conditions = firstOfEachType(pod.Status.Conditions, func(c corev1.PodCondition) string { return string(c.Type) })

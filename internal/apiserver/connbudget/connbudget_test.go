@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
@@ -189,4 +190,34 @@ func TestRequestIsChargedBeforeItPauses(t *testing.T) {
 			t.Error("the connection stays open")
 		}
 	})
+}
+
+// queue is a listener that accepts a new socket from one address at each call.
+type queue struct {
+	net.Listener
+	accepted []*socket
+}
+
+func (q *queue) Accept() (net.Conn, error) {
+	s := &socket{local: new(net.TCPAddr), remote: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}}
+	q.accepted = append(q.accepted, s)
+	return s, nil
+}
+
+func TestMachineOutlastsThePodsBehindItsAddress(t *testing.T) {
+	b := New(1 << 30)
+	sockets := &queue{}
+	l := b.Listener(connlimit.Listener(sockets, 2))
+	for i := range 5 {
+		c, err := l.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if i == 0 {
+			b.TrustMachine(context.WithValue(t.Context(), http.LocalAddrContextKey, c.LocalAddr()))
+		}
+	}
+	if node, pod := sockets.accepted[0], sockets.accepted[1]; node.closed.Load() || !pod.closed.Load() {
+		t.Errorf("closed: the node's connection %v, the pod's %v; want only the pod's", node.closed.Load(), pod.closed.Load())
+	}
 }

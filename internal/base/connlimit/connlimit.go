@@ -65,8 +65,8 @@ func Favor(c net.Conn) {
 
 // closesBefore reports whether the limit closes c before another connection of an equal client.
 func (c *conn) closesBefore(other *conn) bool {
-	if favored := other.favored.Load(); favored != c.favored.Load() {
-		return favored
+	if otherFavored := other.favored.Load(); otherFavored != c.favored.Load() {
+		return otherFavored
 	}
 	return c.active.Load() < other.active.Load()
 }
