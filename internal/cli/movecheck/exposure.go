@@ -66,6 +66,8 @@ func (s *survey) listIfPublic(r *route) {
 	case len(r.allowLists()) == 0:
 		s.report.add(Public, r.String(), "would have neither authentication nor an allow list; if one of these is private now, "+
 			"annotate it with %sallowlist-source-range", nginx)
+	case !slices.ContainsFunc(r.allowLists(), guard.limitsIPv6):
+		s.report.add(Public, r.String(), "would admit every IPv6 client; if one of these is private now, remove ::/0 from its allow list")
 	case !slices.ContainsFunc(r.allowLists(), s.limitsTunnels):
 		s.report.add(Public, r.String(), "would admit the visitors of any tunnel in the cluster that leads to its address; if one of "+
 			"these is private now, annotate it with an %sallowlist-source-range that leaves out the pod network, by default %s",

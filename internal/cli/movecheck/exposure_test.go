@@ -76,6 +76,19 @@ func TestProtectionsThatATunnelGetsPast(t *testing.T) {
 	})
 }
 
+func TestAllowListThatAdmitsAllOfIPv6(t *testing.T) {
+	const halfOpen = nginx + "allowlist-source-range: '192.168.1.0/24,::/0'"
+	const want = "default/a (a.test): would admit every IPv6 client"
+	onEntryPoint := ingress("a", "traefik", "/a/", traefikRouter+"entrypoints: internal, "+halfOpen) +
+		ingress("b", "traefik", "/b/", traefikRouter+"entrypoints: external")
+	expectFindings(t, []findingCase{
+		{"its route is public", ingress("a", "nginx", "/", halfOpen), Public, want},
+		{"its class has a narrower list", ingressClass("edge", "k8s.io/ingress-nginx", withList) + ingress("a", "edge", "/", halfOpen),
+			Public, ""},
+		{"it replaces no private address", onEntryPoint, Open, "default/a (a.test): has a private address"},
+	})
+}
+
 // On its second pass through the ingress, the request to the server loses X-Forwarded-Host and the client's address.
 func TestAuthServerBehindTheIngress(t *testing.T) {
 	portal := strings.Replace(ingress("portal", "wherry", "/", ""), "a.test", "auth.example.com", 1)

@@ -112,6 +112,11 @@ func listGuards(kind guardKind, source string, entries ...string) []guard {
 
 func isEverybody(p netip.Prefix) bool { return p.Bits() == 0 && p.Addr().Is4() }
 
+// limitsIPv6 reports whether an allow list refuses some IPv6 clients.
+func (g guard) limitsIPv6() bool {
+	return !slices.ContainsFunc(g.networks, func(p netip.Prefix) bool { return p.Bits() == 0 && p.Addr().Is6() })
+}
+
 // parseNetworks returns nil unless all entries are valid.
 func parseNetworks(list string) []netip.Prefix {
 	entries := splitList(list)

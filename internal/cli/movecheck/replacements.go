@@ -87,7 +87,10 @@ func (g guard) replacesList(former guard) bool {
 	if g.atBalancer && wasInProxy { // a tunnel's pod would bring the Internet past it
 		return false
 	}
-	return former.networks == nil || within(g.networks, former.networks)
+	if former.networks == nil {
+		return g.limitsIPv6()
+	}
+	return within(g.networks, former.networks)
 }
 
 func (r *route) hasLogin() bool {
