@@ -1,5 +1,6 @@
 """Hooks for MkDocs, with which the site shows the pages in docs/ as GitHub does."""
 
+import json
 import os
 import posixpath
 import re
@@ -15,6 +16,7 @@ LINK = re.compile(r"\]\(([^):#\s]+)(#[^)]*)?\)")
 NAMED_BY_FILE = re.compile(r"\[[\w/-]+\.md\]\(([\w./-]+\.md)")  # such as [backup.md](../guides/backup.md)
 TABLE_ROW = re.compile(r"^ *\|.*", re.M)
 ITEM = re.compile(r"(?:[-*]|\d+\.) +")
+SPECIALIST_SECTION = re.compile(r"(internals/.*|reference/grpc\.html)#")
 
 
 def on_config(config):
@@ -37,6 +39,17 @@ def on_page_markdown(markdown, page, **_):
     markdown = LINK.sub(to_source, markdown)
     markdown = TABLE_ROW.sub(unescape_bars, markdown)
     return indent_lists(markdown)
+
+
+def on_post_build(config):
+    """Makes the search find the internals and the list of gRPC messages only as whole pages.
+
+    The theme ranks a match in a heading far above any other, so a section such as BackupTask would displace the guides.
+    """
+    file = Path(config["site_dir"]) / "search" / "search_index.json"
+    index = json.loads(file.read_text(encoding="utf-8"))
+    index["docs"] = [entry for entry in index["docs"] if not SPECIALIST_SECTION.match(entry["location"])]
+    file.write_text(json.dumps(index), encoding="utf-8")
 
 
 def navigation():
