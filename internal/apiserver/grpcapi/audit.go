@@ -110,6 +110,12 @@ type recordedStream struct {
 
 // RecvMsg implements grpc.ServerStream.
 func (r *recordedStream) RecvMsg(m any) error {
+	// A handler asks for a second message only after it has accepted the call. An exec may then run for hours without any output.
+	r.mu.Lock()
+	if r.begun {
+		r.start()
+	}
+	r.mu.Unlock()
 	err := r.ServerStream.RecvMsg(m)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -122,16 +128,22 @@ func (r *recordedStream) RecvMsg(m any) error {
 // SendMsg implements grpc.ServerStream.
 func (r *recordedStream) SendMsg(m any) error {
 	r.mu.Lock()
-	if !r.going && !r.over {
-		r.begin(nil)
-		r.going = true
-		r.entry.Started(200)
-	}
+	r.start()
 	if response, ok := m.(*wherryv1.PurgeVolumesResponse); ok && r.entry != nil && !r.over {
 		r.notePurged(response)
 	}
 	r.mu.Unlock()
 	return r.ServerStream.SendMsg(m)
+}
+
+// start records once that the call has been accepted. The caller holds the lock.
+func (r *recordedStream) start() {
+	if r.going || r.over {
+		return
+	}
+	r.begin(nil)
+	r.going = true
+	r.entry.Started(http.StatusOK)
 }
 
 // begin starts the audit entry unless it has started. first is the stream's first

@@ -66,3 +66,48 @@ func TestNoCallSucceedsWithoutAUserInItsEvent(t *testing.T) {
 		t.Errorf("the audit log has %s, want two refusals", entries)
 	}
 }
+
+// silentShell reads an exec's start and its first input, and sends nothing.
+type silentShell struct {
+	wherryv1.UnimplementedPodsServer
+	running chan struct{}
+}
+
+func (s silentShell) Exec(stream grpc.BidiStreamingServer[wherryv1.ExecRequest, wherryv1.ExecResponse]) error {
+	for range 2 {
+		if _, err := stream.Recv(); err != nil {
+			return err
+		}
+	}
+	close(s.running)
+	<-stream.Context().Done()
+	return nil
+}
+
+func TestSilentExecIsAuditedWhileItRuns(t *testing.T) {
+	c := local(t)
+	log := make(lines, 100)
+	auditor := grpcapi.Auditor{Log: audit.New(log, audit.AllMetadata(), c.api.Log()), Catalog: c.api.Codec().Catalog(), User: asAdmin}
+	shell := silentShell{running: make(chan struct{})}
+	conn := testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterPodsServer(s, shell) }, grpc.ChainStreamInterceptor(auditor.Stream))
+	stream, err := wherryv1.NewPodsClient(conn).Exec(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	start := &wherryv1.ExecStart{Namespace: "shop", Pod: "db", Command: []string{"sh"}, Stdin: true}
+	for _, request := range []*wherryv1.ExecRequest{
+		{Request: &wherryv1.ExecRequest_Start{Start: start}},
+		{Request: &wherryv1.ExecRequest_Stdin{Stdin: []byte("id\n")}},
+	} {
+		if err := stream.Send(request); err != nil {
+			t.Fatal(err)
+		}
+	}
+	<-shell.running
+	if len(log) != 1 {
+		t.Fatalf("the audit log has %d entries, want 1", len(log))
+	}
+	if entry := <-log; !strings.Contains(entry, "ResponseStarted") || !strings.Contains(entry, `"name":"db"`) {
+		t.Errorf("the audit log has %s, want the start of the exec in the pod db", entry)
+	}
+}
