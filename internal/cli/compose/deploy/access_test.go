@@ -107,6 +107,17 @@ func TestBuildOverAForeignImageNeedsConsent(t *testing.T) {
 	}
 }
 
+// Podman passes Dockerfile.in through the C preprocessor, whose #include reads any file.
+func TestBuildWithPodmanNeedsConsent(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.Engine.Program = "/bin/false" // a build would fail with another error
+	w.Engine.HasPodman = true
+	w.decline()
+	w.refused(w.tryUp("services: {web: {build: {context: ., dockerfile: Dockerfile.in}}}", UpOptions{}), "the answer was not yes")
+	w.printed("Podman")
+}
+
 func TestOrdinaryProjectNeedsNoConsent(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)

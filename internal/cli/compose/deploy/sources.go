@@ -112,6 +112,9 @@ func (p *accessPlan) buildAccess(n need) []access {
 	for _, argument := range arguments {
 		all = append(all, access{service: name, text: fmt.Sprintf("a build on this machine with %q", argument)})
 	}
+	if p.Engine.HasPodman { // by #include in Dockerfile.in, or by a base image such as oci:PATH
+		all = append(all, access{service: name, text: "a build on a machine with Podman, whose builds can read files outside the project"})
+	}
 	replacesForeignImage := n.taken && p.needsConsent(nameAccess(n)) // the file chooses the default name too
 	if n.service.Image != "" || replacesForeignImage {
 		all = append(all, nameAccess(n))

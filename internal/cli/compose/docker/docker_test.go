@@ -21,6 +21,20 @@ func engine(t *testing.T, script string) Engine {
 	return e
 }
 
+func TestFindNoticesPodmanBehindDocker(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("PATH", dir)
+	for _, name := range []string{"docker", "podman"} {
+		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		got := Find()
+		if filepath.Base(got.Program) != "docker" || got.HasPodman != (name == "podman") {
+			t.Errorf("after installing %s, Find returns %+v", name, got)
+		}
+	}
+}
+
 func TestInventory(t *testing.T) {
 	e := engine(t, `case "$*" in
 "volume ls --quiet") echo shop_db; echo other ;;
