@@ -132,7 +132,7 @@ func (p *accessPlan) allAccess(pending []need) ([]access, error) {
 	if err != nil {
 		return nil, err
 	}
-	all := slices.Concat(p.settings(), p.imports(), p.inheritedData())
+	all := slices.Concat(p.settings(), p.imports(), p.inheritedData(), p.addedLogins())
 	for _, f := range p.services.result.Foreign {
 		all = append(all, access{service: f.Service, text: f.Text})
 	}

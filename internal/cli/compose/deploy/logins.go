@@ -72,6 +72,13 @@ func (l *logins) set(image string, login docker.Login) {
 	l.added = append(l.added, repository)
 }
 
+func (l *logins) forget(image string) {
+	_, repository := repositoryOf(image)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.used, repository)
+}
+
 // mayLack reports whether pods may need a login of this user for an image that the node has, as after `pull` or `down`.
 func (l *logins) mayLack(image string) bool {
 	registry, _ := repositoryOf(image)
@@ -112,10 +119,27 @@ func (p *imagePlan) obtain(ctx context.Context, name string, mode wherryv1.Image
 	if err != nil || login == stored {
 		return image, errors.Join(pullErr, err)
 	}
+	// An editor of the namespace may have forged the stored login, to get the user's login in its place.
+	if stored != (docker.Login{}) {
+		if image, err = try(docker.Login{}); err == nil {
+			p.logins.forget(name)
+			return image, nil
+		}
+	}
 	if image, err = try(login); err == nil {
 		p.logins.set(name, login)
 	}
 	return image, err
+}
+
+// addedLogins returns the user's credentials that this command would store.
+func (p *accessPlan) addedLogins() []access {
+	var all []access
+	for _, repository := range slices.Sorted(slices.Values(p.changes.logins.added)) {
+		text := fmt.Sprintf("your Docker credentials for %s, as does everyone who can read the namespace's Secrets", repository)
+		all = append(all, access{service: everyService, text: text})
+	}
+	return all
 }
 
 // needsLogin reports whether one of a workload's images is pulled with a login of the project.

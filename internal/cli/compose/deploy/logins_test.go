@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"context"
+	"encoding/base64"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -58,4 +60,63 @@ func TestLoginGoesOnlyWhereItIsNeeded(t *testing.T) {
 	}
 	w.must(w.project().Down(t.Context(), DownOptions{}))
 	w.has("secrets", filesSecret)
+}
+
+// newFixtureWithLogin returns a fixture whose user has credentials for registry.test.
+func newFixtureWithLogin(t *testing.T) *fixture {
+	w := newFixture(t)
+	w.Engine.ConfigFile = filepath.Join(t.TempDir(), "config.json")
+	w.write(w.Engine.ConfigFile, `{"auths": {"registry.test": {"auth": "good"}}}`)
+	return w
+}
+
+// An editor of the namespace can read the Secret, and can make a pull fail, for example by using up a registry's rate limit.
+func TestStoringALoginNeedsConsent(t *testing.T) {
+	t.Parallel()
+	w := newFixtureWithLogin(t)
+	w.Images = privateImages{nodeImages{w: w}}
+	const file = "services: {secret: {image: registry.test/private}}"
+	w.decline()
+	if err := w.tryUp(file, UpOptions{}); err == nil {
+		t.Error("up has succeeded, although the user has declined")
+	}
+	w.printed("your Docker credentials for registry.test/private")
+	w.has("secrets")
+
+	w.up(file, UpOptions{Yes: true})
+	w.has("secrets", filesSecret, loginsSecret)
+	w.up(file, UpOptions{}) // the stored login works, so there is no question
+}
+
+// publicImages gives every image to all, but fails a pull that has the login "forged".
+type publicImages struct{ nodeImages }
+
+func (n publicImages) InspectImage(
+	ctx context.Context, r *wherryv1.InspectImageRequest, _ ...grpc.CallOption,
+) (grpc.ServerStreamingClient[wherryv1.InspectImageResponse], error) {
+	for _, config := range r.GetDockerConfigs() {
+		if strings.Contains(string(config), "forged") {
+			return nil, apierr.BadRequest("401 Unauthorized")
+		}
+		n.w.t.Errorf("the pull of the public image %s has the logins %s", r.GetReference(), config)
+	}
+	return n.nodeImages.InspectImage(ctx, r)
+}
+
+func TestForgedLoginIsNotReplacedByTheUsers(t *testing.T) {
+	t.Parallel()
+	w := newFixtureWithLogin(t)
+	w.Images = publicImages{nodeImages{w: w}}
+	const file = "services: {web: {image: registry.test/public, pull_policy: always}}"
+	w.up(file, UpOptions{})
+	forged := base64.StdEncoding.EncodeToString([]byte(`{"auths": {"registry.test/public": {"auth": "forged"}}}`))
+	w.put(`{apiVersion: v1, kind: Secret, type: kubernetes.io/dockerconfigjson, data: {.dockerconfigjson: ` + forged + `},
+		metadata: {name: ` + loginsSecret + `, namespace: shop, labels: {` + projects.ProjectLabel + `: shop}}}`)
+
+	w.up(file, UpOptions{})
+	for _, path := range w.paths("pods/") {
+		if got := w.pod(path).Spec.ImagePullSecrets; len(got) > 0 {
+			t.Errorf("%s has the pull secrets %v, want none", path, got)
+		}
+	}
 }
