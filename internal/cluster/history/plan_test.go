@@ -1,6 +1,7 @@
 package history
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/restoreplan"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
@@ -171,6 +173,27 @@ func TestPlanForVolumeThatHasMovedSince(t *testing.T) {
 		ops := &transfers.Client{Objects: b.admin, Namespace: "shop"}
 		_, err = ops.Submit(b.Context(), plan.Steps[0].Target, plan.Steps[0].Request)
 		b.wantError(err, "has changed meanwhile")
+	})
+}
+
+// slowRepository lets something happen while it looks for a backup.
+type slowRepository struct {
+	Repository
+	meanwhile func()
+}
+
+func (r slowRepository) FindBackup(ctx context.Context, namespace, claim, id string) (backupcatalog.Found, error) {
+	r.meanwhile()
+	return r.Repository.FindBackup(ctx, namespace, claim, id)
+}
+
+// Another restore can bring the data back from the trash after the plan has found them missing.
+func TestPlanWithoutAPointReplacesNoDataThatReturnMeanwhile(t *testing.T) {
+	runWithData(t, "it is refused", func(b *bed) {
+		b.live(backup("data"), wiped("v"))
+		b.server.Repository = slowRepository{b.backups, func() { b.nodes["n1"].Volumes["v"] = 1 }}
+		_, err := b.server.plan(b.Context(), b.user, claimTo(""))
+		b.wantError(err, "claim data has got data meanwhile")
 	})
 }
 
