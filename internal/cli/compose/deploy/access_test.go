@@ -107,6 +107,17 @@ func TestBuildOverAForeignImageNeedsConsent(t *testing.T) {
 	}
 }
 
+// BuildKit gives the build the whole directory of the Dockerfile, which here is the project's parent.
+func TestDirectoryOfADockerfileNeedsConsent(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.Engine.Program = "/bin/false" // a build would fail with another error
+	w.decline()
+	const file = "services: {web: {build: {context: ., dockerfile: ., args: {BUILDKIT_SYNTAX: registry.test/frontend}}}}"
+	w.refused(w.tryUp(file, UpOptions{}), "the answer was not yes")
+	w.printed(`a build that reads "` + filepath.Dir(w.dir) + `"`)
+}
+
 // Podman passes Dockerfile.in through the C preprocessor, whose #include reads any file.
 func TestBuildWithPodmanNeedsConsent(t *testing.T) {
 	t.Parallel()

@@ -26,6 +26,7 @@ func Needs(p *types.Project, b *types.BuildConfig, image string) (paths, argumen
 		case "--file":
 			if value != "-" {
 				context(argument, value)
+				context(argument, filepath.Dir(value)) // BuildKit gives the build this whole directory
 			}
 		case "--build-context":
 			_, source, _ := strings.Cut(value, "=")
