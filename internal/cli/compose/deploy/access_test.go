@@ -118,6 +118,20 @@ func TestDirectoryOfADockerfileNeedsConsent(t *testing.T) {
 	w.printed(`a build that reads "` + filepath.Dir(w.dir) + `"`)
 }
 
+// Docker takes this prefix for an image only in an additional context. Anywhere else it begins a relative path.
+func TestContextThatPosesAsAnImageNeedsConsent(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ build, want string }{
+		{`{context: "docker-image://../../keys", dockerfile_inline: "FROM scratch"}`, "the answer was not yes"},
+		{`{context: ., additional_contexts: {base: "docker-image://app"}}`, "false build"},
+	} {
+		w := newFixture(t)
+		w.Engine.Program = "/bin/false"
+		w.decline()
+		w.refused(w.tryUp("services: {web: {build: "+c.build+"}}", UpOptions{}), c.want)
+	}
+}
+
 // Podman passes Dockerfile.in through the C preprocessor, whose #include reads any file.
 func TestBuildWithPodmanNeedsConsent(t *testing.T) {
 	t.Parallel()
@@ -278,6 +292,18 @@ func TestNodeCannotPoseAsThisMachine(t *testing.T) {
 func (w *fixture) forgeRecord(namespace, text string) {
 	w.put(`{apiVersion: v1, kind: ConfigMap, data: {record.json: '` + text + `'},
 		metadata: {name: wherry-compose, namespace: ` + namespace + `, labels: {compose.wherry.dev/project: shop}}}`)
+}
+
+func TestForgedRecordPutsNoCommandIntoARemedy(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.up(database("data:/data"), UpOptions{})
+	w.forgeRecord("shop", `{"project": "shop", "mounts": [{"volume": "blog_data", "claim": "data$(reboot)\nrun this"}]}`)
+	w.Name = "blog"
+	w.Namespace = "blog"
+	w.dir = t.TempDir()
+	err := w.tryUp("{name: blog, services: {db: {image: app, volumes: ['data:/data']}}, volumes: {data: {name: blog_data}}}", UpOptions{})
+	w.refused(err, `volume export 'data$(reboot)\nrun this'`)
 }
 
 func TestForgedRecordImportsNothingUnseen(t *testing.T) {

@@ -207,8 +207,8 @@ func (p *dataPlan) planUpload(c translate.Claim, old mount, choice decision) {
 			"or pass --empty", old.Service, old.Target, old.source(), c.Object.Name, c.From)
 		return
 	case old.Claim != "" && !hasFiles(c.From):
-		p.found.refuse("service %s had %s in %s, and %s is empty: fill it with `wherry -n %s volume export %s %[4]s`, or pass --empty",
-			old.Service, old.Target, old.source(), c.From, p.Namespace, old.Claim)
+		p.found.refuse("service %s had %s in %s, and %s is empty: fill it with `wherry -n %s volume export %s`, or pass --empty",
+			old.Service, old.Target, old.source(), c.From, p.Namespace, translate.ShellLine(old.Claim, c.From))
 		return
 	}
 	if isMissing(c.From) {

@@ -102,4 +102,6 @@ type Refusals []string
 
 func (r Refusals) Error() string { return "nothing was changed:\n  - " + strings.Join(r, "\n  - ") }
 
-func (r *Refusals) add(format string, args ...any) { *r = append(*r, fmt.Sprintf(format, args...)) }
+func (r *Refusals) add(format string, args ...any) {
+	*r = append(*r, oneLine(fmt.Sprintf(format, args...)))
+}

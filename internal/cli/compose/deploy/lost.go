@@ -122,7 +122,8 @@ func (p *dataPlan) checkOtherProjects(ctx context.Context, fresh []translate.Cla
 				p.found.refuse("project %s has the volume %s, and projects share no volumes: pass `-p %[1]s` if this is that project, "+
 					"or copy the data with `wherry -n %[3]s volume export %[4]s` and `wherry -n %[5]s volume import %[6]s`, "+
 					"or pass --empty=%[2]s",
-					other.Project, c.DockerName, other.namespace, other.Mounts[i].Claim, p.Namespace, c.Object.Name)
+					translate.ShellLine(other.Project), translate.ShellLine(c.DockerName), other.namespace,
+					translate.ShellLine(other.Mounts[i].Claim), p.Namespace, c.Object.Name)
 			}
 		}
 	}

@@ -13,7 +13,7 @@ func Needs(p *types.Project, b *types.BuildConfig, image string) (paths, argumen
 	context := func(argument, source string) {
 		if filepath.IsAbs(source) && source == filepath.Clean(source) {
 			paths = append(paths, source)
-		} else if !strings.HasPrefix(source, "docker-image://") {
+		} else {
 			arguments = append(arguments, argument)
 		}
 	}
@@ -30,7 +30,9 @@ func Needs(p *types.Project, b *types.BuildConfig, image string) (paths, argumen
 			}
 		case "--build-context":
 			_, source, _ := strings.Cut(value, "=")
-			context(argument, source)
+			if !strings.HasPrefix(source, "docker-image://") { // in any other argument, this would begin a relative path
+				context(argument, source)
+			}
 		default:
 			fromRegistry := name == "--cache-from" && !strings.Contains(value, "=")
 			ordinaryNetwork := argument == "--network=none" || argument == "--network=default"
