@@ -14,6 +14,8 @@ var (
 	selectiveMatch = lazyregexp.New(`(?i)(header|query|method)\w*\(|![\s(]*(path|host)`)
 	// namesAuthentication matches the usual names of middlewares that authenticate.
 	namesAuthentication = lazyregexp.New(`(?i)auth|outpost|oidc|\bsso\b|\b(log|sign)-?in\b`)
+	// namesNetworks matches the usual names of middlewares that admit only some addresses.
+	namesNetworks = lazyregexp.New(`(?i)(allow|white)-?list|rfc1918|\b(ips?|lan|local|internal|private)\b`)
 	// namedPath matches a letter after a slash, once the slashes outside the path are gone.
 	namedPath = lazyregexp.New(`/.*[A-Za-z]`)
 )

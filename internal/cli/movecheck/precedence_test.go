@@ -73,6 +73,40 @@ func TestOneReplacementSilencesOneProtection(t *testing.T) {
 	})
 }
 
+func TestUnreadMiddlewares(t *testing.T) {
+	with := func(middlewares, annotations string) string {
+		return ingress("a", "traefik", "/", traefikRouter+"middlewares: '"+middlewares+"', "+annotations)
+	}
+	const two = "ai-rfc1918-ips@kubernetescrd,ai-pocket-id@kubernetescrd"
+	expectFindings(t, []findingCase{
+		{"an allow list in the namespace auth", with("auth-rfc1918-ips@kubernetescrd", withLogin), Open, "has a restriction"},
+		{"authentication that is called internal", with("authelia-internal@file", withList), Open, "has authentication"},
+		{"one replacement for two", with(two, withList), Open, "ai-pocket-id"},
+		{"two replacements for two", with(two, withList+", "+withLogin), Open, ""},
+		{"one middleware twice", with("gate@file,gate@file", withList), Open, ""},
+	})
+}
+
+func TestListenerOnAPortOfTraefiksContainer(t *testing.T) {
+	on := func(controller, port string) string {
+		return strings.Replace(gatewayClass(controller, ""), "port: 80, protocol", "port: "+port+", protocol", 1)
+	}
+	const want = "change the listener's port to 80"
+	for _, c := range []struct {
+		controller, port string
+		want             bool
+	}{
+		{"traefik.io/gateway-controller", "8000", true},
+		{"traefik.io/gateway-controller", "80", false},
+		{"envoy", "8000", false},
+	} {
+		got := lines(t, NeedsSetting, annotate(on(c.controller, c.port), "APP", ""))
+		if strings.Contains(strings.Join(got, "\n"), want) != c.want {
+			t.Errorf("%s on port %s: got %q; want %q: %t", c.controller, c.port, got, want, c.want)
+		}
+	}
+}
+
 func TestPathThatASnippetCloses(t *testing.T) {
 	app := func(annotations string) string {
 		return ingress("app", "nginx", "/", nginx+`server-snippet: 'location ~* "^/metrics" { return 404; }', `+annotations)

@@ -50,6 +50,7 @@ func checkProtections(c *cluster, routes []*route, r *report) {
 		s.checkPaths(rt)
 		s.checkPrecedence(rt)
 		s.checkEntryPoints(rt, guards)
+		s.checkListenerPort(rt)
 		s.listIfPublic(rt)
 	}
 	s.checkUnused()
@@ -76,7 +77,7 @@ func (s *survey) checkGuard(r *route, g guard, all []guard) {
 			s.closingPath(r, g.path), nginx, everybody)
 	case !s.isReplaced(r, g):
 		s.report.add(Open, r, "has %s by %s; first %s", g.kind, g.source, r.remedy(g))
-	case g.kind == unknown && g.path == "" && !s.hasSpareProtection(r, all):
+	case g.kind == unknown && g.path == "" && !s.hasSpareProtections(r, all):
 		s.report.add(Open, r, "has %s by %s, and its annotations replace only its other protections; first see whom that refuses, add "+
 			"what is missing, and then remove it", g.kind, g.source)
 	case g.isGuess:
@@ -87,13 +88,23 @@ func (s *survey) checkGuard(r *route, g guard, all []guard) {
 	}
 }
 
-// hasSpareProtection reports whether a route would have a kind of protection that none of its known guards needs as its replacement.
-func (s *survey) hasSpareProtection(r *route, guards []guard) bool {
-	isSpare := func(kinds ...guardKind) bool {
-		isNeeded := slices.ContainsFunc(guards, func(g guard) bool { return slices.Contains(kinds, g.kind) })
-		return !isNeeded && s.isReplaced(r, guard{kind: kinds[0]})
+// hasSpareProtections reports whether a route would have protections for its unknown guards, of kinds that no known guard needs as its
+// replacement. Several unknown guards need two kinds, because they may be authentication and an allow list.
+func (s *survey) hasSpareProtections(r *route, guards []guard) bool {
+	sources := map[string]bool{}
+	for _, g := range guards {
+		if g.kind == unknown && g.path == "" {
+			sources[g.source] = true
+		}
 	}
-	return isSpare(login) || isSpare(allowList, private) || isSpare(certificate)
+	spare := 0
+	for _, kinds := range [][]guardKind{{login}, {allowList, private}, {certificate}} {
+		isNeeded := slices.ContainsFunc(guards, func(g guard) bool { return slices.Contains(kinds, g.kind) })
+		if !isNeeded && s.isReplaced(r, guard{kind: kinds[0]}) {
+			spare++
+		}
+	}
+	return spare >= min(len(sources), 2)
 }
 
 func (s *survey) reportFilter(g guard) {

@@ -117,6 +117,17 @@ func (t *traefik) entryPointGuards(r *route, all []*route) []guard {
 	return nil
 }
 
+// publishedPorts has the ports of Traefik's Service for those of its container, as its Helm chart sets them.
+var publishedPorts = map[string]string{"8000": "80", "8443": "443"}
+
+// checkListenerPort reports a listener that names a port of Traefik's container. Wherry publishes the listener's own port.
+func (s *survey) checkListenerPort(r *route) {
+	if published := publishedPorts[r.port]; published != "" && r.owner != nil && mentions(r.controller, "traefik") {
+		s.report.add(NeedsSetting, r.owner, "listens on %s, which Traefik's Service usually publishes as %s; change the listener's port "+
+			"to %[2]s, also in the routes' parentRefs", r.port, published)
+	}
+}
+
 func isUsual(entryPoint string) bool { return isOneOf(entryPoint, "web websecure http https") }
 
 func splitList(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
@@ -185,12 +196,7 @@ func (t *traefik) fileMiddleware(name string) (list []guard) {
 		headers = append(headers, splitList(p.options[prefix+"forwardauth.authresponseheaders"])...)
 	}
 	if len(keys) == 0 {
-		unread := guard{kind: unknown, source: "the middleware " + name + ", which was not read"}
-		if namesAuthentication().MatchString(name) {
-			unread.kind = login // authentik creates its Middleware at run time
-			unread.isGuess = true
-		}
-		return []guard{unread}
+		return unreadMiddleware(name)
 	}
 	for _, key := range keys {
 		kind, _, _ := strings.Cut(strings.TrimPrefix(key, prefix), ".")
@@ -202,6 +208,20 @@ func (t *traefik) fileMiddleware(name string) (list []guard) {
 		}
 	}
 	return withHeaders(list, headers)
+}
+
+// unreadMiddleware guesses the guards of a middleware from its name. authentik, for example, creates its Middleware at run time.
+func unreadMiddleware(name string) []guard {
+	unread := guard{kind: unknown, source: "the middleware " + name + ", which was not read"}
+	guess := guard{kind: login, source: unread.source, isGuess: true}
+	switch {
+	case !namesAuthentication().MatchString(name):
+		return []guard{unread}
+	case namesNetworks().MatchString(name): // it may be either, such as an allow list in the namespace auth
+		return []guard{guess, unread}
+	default:
+		return []guard{guess}
+	}
 }
 
 // middlewareGuards does not follow chains.
