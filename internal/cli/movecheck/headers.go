@@ -14,7 +14,7 @@ import (
 
 var (
 	// identityHeader matches the lower-case names of the headers that usually say who the client is.
-	identityHeader = lazyregexp.New(`^remote-|user(name|-id)?$|mail|group|role|auth[-e]|client-cert|ssl-client`)
+	identityHeader = lazyregexp.New(`^remote-|user(name|-id|-name|-login)?$|mail|group|role|auth[-e]|client-cert|ssl-client`)
 	// headerStatement matches the statements of nginx and HAProxy that change a request's headers, with the names as its groups.
 	headerStatement = lazyregexp.New(`(?:proxy_set_header|http-request\s+(?:del|set)-header)\s+(\S+)|more_\w+_input_headers([^;]+)`)
 )
@@ -32,6 +32,9 @@ func (s *survey) checkIdentityHeaders() {
 		s.reportHeaders(p.object, p.headers(s.cluster, s.report), users[p.object])
 	}
 	for _, r := range s.routes {
+		if r.Annotations[nginx+"auth-tls-secret"] != "" {
+			s.reportHeaders(r.object, []string{"ssl-client-cert", "ssl-client-subject-dn", "ssl-client-verify"}, []*route{r})
+		}
 		for key, value := range r.Annotations {
 			if mentions(key, "snippet config-backend") && key != nginx+"auth-snippet" { // that one is for the authentication server
 				s.reportHeaders(r.object, snippetHeaders(value), []*route{r})

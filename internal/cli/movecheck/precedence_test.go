@@ -87,6 +87,18 @@ func TestUnreadMiddlewares(t *testing.T) {
 	})
 }
 
+func TestUnreadVolumesOfTraefik(t *testing.T) {
+	with := func(volume string) string {
+		return workload("image: traefik, args: [--entryPoints.web.address=:80, --providers.file.directory=/c]",
+			"volumes: [{name: v, "+volume+"}]")
+	}
+	const want = "may read configuration from its volume v"
+	expectFindings(t, []findingCase{
+		{"a claim", with("persistentVolumeClaim: {claimName: c}"), NotChecked, want},
+		{"a projected ConfigMap", with("projected: {sources: [{configMap: {name: c}}]}"), NotChecked, want},
+	})
+}
+
 func TestListenerOnAPortOfTraefiksContainer(t *testing.T) {
 	on := func(controller, port string) string {
 		return strings.Replace(gatewayClass(controller, ""), "port: 80, protocol", "port: "+port+", protocol", 1)

@@ -411,6 +411,8 @@ func TestRemovedIdentityHeaders(t *testing.T) {
 	expectFindings(t, []findingCase{
 		{"Traefik's object", middleware(removal), NotChecked, want},
 		{"Traefik's file", inFile(removal), NotChecked, want},
+		{"Tailscale's header", middleware(`headers: {customRequestHeaders: {Tailscale-User-Login: ""}}`), NotChecked, "tailscale-user-login"},
+		{"client certificates of ingress-nginx", nginxWith("", nginx+"auth-tls-secret: default/ca, "), NotChecked, "ssl-client-subject-dn"},
 		{"expression", middleware(expression), NotChecked, "sending ^x-"},
 		{"expression in a file", inFile(expression), NotChecked, "sending ^x-"},
 		{"name from a password", middleware("basicAuth: {headerField: Remote-User}"), NotChecked, want},

@@ -136,6 +136,10 @@ func (p *proxy) readTraefikFiles(c *cluster, r *report) {
 	}
 	for _, v := range p.pod.Spec.Volumes {
 		if v.ConfigMap == nil {
+			if v.EmptyDir == nil && len(p.keys("providers.file.")) > 0 {
+				r.add(NotChecked, p, "may read configuration from its volume %s, which was not read; look there for TLS options and "+
+					"routers", v.Name)
+			}
 			continue
 		}
 		for name, content := range p.configMap(c, v.ConfigMap.Name, r) {
