@@ -19,7 +19,8 @@ import (
 )
 
 const (
-	// maxTasks limits the tasks that run at the same time, except for restores and long tasks.
+	// maxTasks limits the backups of volumes that run at the same time, and separately the other tasks. Tenants can cause backups of
+	// volumes without end, which must not hold up the backup of the state. Restores and long tasks have no limit.
 	maxTasks = 4
 	// longAfter is when a task counts as long. Beside a long backup, such as a first upload that takes days,
 	// its node runs one backup of another namespace.
@@ -177,13 +178,14 @@ func (l *loop) conflictingLocked(t task) []task {
 	return conflicting
 }
 
-// hasRoomLocked reports whether the cluster and, unless it is "", a node can take another task.
+// hasRoomLocked reports whether the backup of a volume can start on a node or, if node is "", whether another task can start.
 func (l *loop) hasRoomLocked(node string) bool {
 	var recent, onNode, recentOnNode int
 	for _, t := range l.running {
 		isRecent := time.Since(t.began) < longAfter
 		isOnNode := node != "" && t.node == node
-		if isRecent {
+		sharesLimit := (t.node == "") == (node == "")
+		if isRecent && sharesLimit {
 			recent++
 		}
 		if isOnNode {

@@ -82,6 +82,19 @@ func TestLongBackupSharesItsNode(t *testing.T) {
 	})
 }
 
+// A tenant can keep every slot for volumes busy for good, with many claims and slow hooks.
+func TestBackupsOfVolumesLeaveRoomForTheState(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		l := newTestLoop(t)
+		for _, node := range []string{"n1", "n2", "n3", "n4"} {
+			offer(t, l, task{id: "backup on " + node, node: node, run: endless})
+		}
+		if running := offer(t, l, task{id: "state", run: endless}); !slices.Contains(running, "state") {
+			t.Errorf("the running tasks are %q, want also the backup of the state", running)
+		}
+	})
+}
+
 func TestStalledDrillHoldsUpOnlyItsNode(t *testing.T) {
 	run(t, "not the state, nor another node", func(b *bed) {
 		b.addNode("n2", "10Gi")
