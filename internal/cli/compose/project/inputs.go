@@ -26,6 +26,8 @@ type inputs struct {
 	files watchedFiles
 	// namesOnly means that the caller needs no locations of files.
 	namesOnly bool
+	// selectedHere means that COMPOSE_FILE in the current directory's .env has selected the files.
+	selectedHere bool
 	// dirs has all project directories, the outermost first. dirsOf has those of each Compose file, the latest last.
 	dirs   []string
 	dirsOf map[string][]string

@@ -102,7 +102,7 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 		}
 	}
 	watchedEnv := watchEnvFiles(loaded)
-	home, err := files.homeOf(loaded)
+	home, err := files.homeOf(loaded, in)
 	if err != nil {
 		return nil, err
 	}
@@ -143,8 +143,8 @@ func (o Options) namesFiles() bool {
 	return len(o.Files) > 0 || types.NewMapping(o.Environ)[consts.ComposeFilePath] != ""
 }
 
-func (o Options) homeOf(p *types.Project) (string, error) {
-	if !o.namesFiles() && o.Directory == "" && p.Environment[consts.ComposeFilePath] != "" { // .env has chosen the files' directory
+func (o Options) homeOf(p *types.Project, in *inputs) (string, error) {
+	if in.selectedHere && o.Directory == "" { // .env has chosen the files' directory
 		return os.Getwd()
 	}
 	return p.WorkingDir, nil
@@ -257,6 +257,10 @@ func (o Options) load(ctx context.Context, in *inputs, sources writtenSources, s
 		}
 		return cli.WithDotEnv(options)
 	}
+	selectFiles := func(options *cli.ProjectOptions) error {
+		in.selectedHere = !o.namesFiles() && options.Environment[consts.ComposeFilePath] != ""
+		return cli.WithConfigFileEnv(options)
+	}
 	last := &validation{}
 	attach := func(options *loader.Options) {
 		options.SkipValidation = last.current
@@ -271,7 +275,7 @@ func (o Options) load(ctx context.Context, in *inputs, sources writtenSources, s
 	options, err := cli.NewProjectOptions(o.Files, cli.WithLoadOptions(attach),
 		cli.WithWorkingDirectory(o.Directory), cli.WithEnv(o.Environ),
 		cli.WithEnvFiles(envFiles...), readDotEnv,
-		cli.WithConfigFileEnv, cli.WithDefaultConfigPath,
+		selectFiles, cli.WithDefaultConfigPath,
 		cli.WithEnvFiles(envFiles...), readDotEnv,
 		cli.WithDefaultProfiles(o.Profiles...), cli.WithName(o.Name), cli.WithoutEnvironmentResolution, cli.WithoutLabelsResolution)
 	if err != nil {

@@ -153,3 +153,24 @@ func TestConfigWithSSHKeyCanBeLoaded(t *testing.T) {
 		}
 	}
 }
+
+// The search for the file climbs out of the link. The .env beside the file comes too late to select files.
+func TestLinkedSubdirectoryDoesNotBecomeHome(t *testing.T) {
+	dir := t.TempDir()
+	for name, text := range map[string]string{"compose.yaml": "services: {a: {image: app}}", ".env": "COMPOSE_FILE=compose.yaml"} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.Symlink(t.TempDir(), filepath.Join(dir, "docker")); err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(filepath.Join(dir, "docker"))
+	p, err := Load(t.Context(), Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if p.Home != dir {
+		t.Errorf("Home is %s, want %s", p.Home, dir)
+	}
+}
