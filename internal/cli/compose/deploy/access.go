@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
@@ -21,6 +23,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
 // access is something beyond its container that a service can reach.
@@ -45,7 +48,31 @@ type accessPlan struct {
 	changes  *objectPlan
 	data     *dataPlan
 
-	shown []access
+	// siblingMounts has the mounts of the other projects that were last started from this directory.
+	siblingMounts []mount
+	shown         []access
+}
+
+// readSiblings fills siblingMounts. A file can rename its project, while the containers of the former name keep writing.
+func (p *accessPlan) readSiblings(ctx context.Context) error {
+	hasHostPaths := slices.ContainsFunc(p.services.full.Mounts, func(m translate.Mount) bool { return m.HostPath != "" })
+	if !hasHostPaths {
+		return nil
+	}
+	others, err := records(ctx, p.Kube, metav1.NamespaceAll)
+	if apierrors.IsForbidden(err) { // a user who is confined to one namespace has started no other project
+		return nil
+	}
+	for _, other := range others {
+		if other.namespace == p.Namespace || other.Last.Directory != p.file.WorkingDir {
+			continue
+		}
+		for _, m := range other.Mounts {
+			m.Service += " of project " + other.Project
+			p.siblingMounts = append(p.siblingMounts, m)
+		}
+	}
+	return err
 }
 
 // showAccess prints the host paths and privileges of new pods, the local files that the cluster gets, and what the builds
@@ -258,7 +285,7 @@ func (p *accessPlan) hostPathAccess(service, path string, readOnly bool) access 
 // a symbolic link, and so redirect the mount. A service that mounts / does not count, because it can reach every file already.
 // All live workloads count, because a failed Up leaves workloads that the record no longer describes.
 func (p *accessPlan) writerAbove(path string) string {
-	all := slices.Concat(p.record.Mounts, workloadMounts(p.workloads), p.oneOffMounts())
+	all := slices.Concat(p.record.Mounts, workloadMounts(p.workloads), p.oneOffMounts(), p.siblingMounts)
 	for _, m := range p.services.full.Mounts {
 		all = append(all, mount{Service: m.Service, ReadOnly: m.ReadOnly, HostPath: m.HostPath})
 	}

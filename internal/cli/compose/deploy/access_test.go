@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -101,7 +102,12 @@ func TestBuildOverAForeignImageNeedsConsent(t *testing.T) {
 		if unreachable {
 			w.Images = unreachableImports{}
 		}
-		w.decline()
+		w.Ask = func(context.Context, string) (string, error) {
+			if strings.Contains(w.output.String(), "becomes the image") {
+				return "n", nil
+			}
+			return "y", nil // to the build itself
+		}
 		w.refused(w.tryUp("services: {web: {build: ., pull_policy: build}}", UpOptions{}), "the answer was not yes")
 		w.printed(`becomes the image "localhost/shop/web:latest"`)
 	}
@@ -119,28 +125,49 @@ func TestDirectoryOfADockerfileNeedsConsent(t *testing.T) {
 }
 
 // Docker takes this prefix for an image only in an additional context. Anywhere else it begins a relative path.
-func TestContextThatPosesAsAnImageNeedsConsent(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct{ build, want string }{
-		{`{context: "docker-image://../../keys", dockerfile_inline: "FROM scratch"}`, "the answer was not yes"},
-		{`{context: ., additional_contexts: {base: "docker-image://app"}}`, "false build"},
-	} {
-		w := newFixture(t)
-		w.Engine.Program = "/bin/false"
-		w.decline()
-		w.refused(w.tryUp("services: {web: {build: "+c.build+"}}", UpOptions{}), c.want)
-	}
-}
-
-// Podman passes Dockerfile.in through the C preprocessor, whose #include reads any file.
-func TestBuildWithPodmanNeedsConsent(t *testing.T) {
+func TestContextThatPosesAsAnImageIsShown(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	w.Engine.Program = "/bin/false" // a build would fail with another error
-	w.Engine.HasPodman = true
 	w.decline()
-	w.refused(w.tryUp("services: {web: {build: {context: ., dockerfile: Dockerfile.in}}}", UpOptions{}), "the answer was not yes")
-	w.printed("Podman")
+	const file = `services: {web: {build: {context: "docker-image://../../keys", dockerfile_inline: "FROM scratch"}}}`
+	w.refused(w.tryUp(file, UpOptions{}), "the answer was not yes")
+	w.printed(`with "docker-image://../../keys"`)
+}
+
+func TestEveryBuildNeedsConsentOnce(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.Engine.Program = "/bin/true"
+	w.ImportImage = func(_ context.Context, _ []string, archive io.Reader) error {
+		w.ids["localhost/shop/web:latest"] = "imported"
+		_, err := io.Copy(io.Discard, archive)
+		return err
+	}
+	const file = "services: {web: {restart: always, pull_policy: build, build: {context: ., secrets: [s]}}}\nsecrets: {s: {file: ./npmrc}}"
+	w.write("npmrc", "harmless")
+	w.decline()
+	w.refused(w.tryUp("services: {web: {build: .}}", UpOptions{}), "the answer was not yes")
+	w.up(file, UpOptions{Yes: true})
+	w.up(file, UpOptions{})
+
+	w.must(os.Remove(filepath.Join(w.dir, "npmrc")))
+	w.link("npmrc", t.TempDir())
+	w.refused(w.tryUp(file, UpOptions{}), "the answer was not yes")
+	w.printed("npmrc\", which leads to")
+}
+
+func TestRenamedProjectKeepsTheWritersOfItsDirectory(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.decline()
+	here := UpOptions{Origin: Origin{Directory: w.dir}}
+	w.write("x/keep", "")
+	w.up("services: {a: {image: app, restart: always, volumes: ['.:/p']}}", here)
+	w.Name = "blog"
+	w.Namespace = "blog"
+	w.refused(w.tryUp("services: {b: {image: app, restart: always, volumes: ['./x:/x']}}", here), "the answer was not yes")
+	w.printed("service a of project shop can replace")
 }
 
 func TestOrdinaryProjectNeedsNoConsent(t *testing.T) {

@@ -100,7 +100,7 @@ func (p *accessPlan) imports() []access {
 	return all
 }
 
-// buildAccess returns what the build of an image can reach beyond the project's directory.
+// buildAccess returns the build of an image, and what it asks for beyond the project's directory.
 func (p *accessPlan) buildAccess(n need) []access {
 	name := n.service.Name
 	paths, arguments := docker.Needs(p.file.Project, n.service.Build, n.image)
@@ -108,12 +108,11 @@ func (p *accessPlan) buildAccess(n need) []access {
 	for _, path := range paths {
 		locations[path] = project.Locate(path)
 	}
-	all := p.outside(name, "a build that reads", paths, locations)
+	// No list of harmless builds can be complete: Podman preprocesses Dockerfile.in, and every builder has the user's images.
+	all := []access{{service: name, text: "a build on this machine, which is no sandbox: a hostile build can reach your files and images"}}
+	all = append(all, p.outside(name, "a build that reads", paths, locations)...)
 	for _, argument := range arguments {
 		all = append(all, access{service: name, text: fmt.Sprintf("a build on this machine with %q", argument)})
-	}
-	if p.Engine.HasPodman { // by #include in Dockerfile.in, or by a base image such as oci:PATH
-		all = append(all, access{service: name, text: "a build on a machine with Podman, whose builds can read files outside the project"})
 	}
 	replacesForeignImage := n.taken && p.needsConsent(nameAccess(n)) // the file chooses the default name too
 	if n.service.Image != "" || replacesForeignImage {

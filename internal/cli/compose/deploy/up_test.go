@@ -189,8 +189,8 @@ func TestBuild(t *testing.T) {
 		w.ids[image] = "built"
 		return err
 	}
-	w.decline()
-	w.up(file, UpOptions{})
+	w.decline() // only the first build needs consent
+	w.up(file, UpOptions{Yes: true})
 	w.printed("build --tag=" + image + " --platform=linux/amd64")
 	w.up(file, UpOptions{})
 	w.up(file, UpOptions{Build: true})

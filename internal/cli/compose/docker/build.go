@@ -23,7 +23,8 @@ func (e Engine) Build(ctx context.Context, p *types.Project, s types.ServiceConf
 		return ErrMissing
 	}
 	cmd := exec.CommandContext(ctx, e.Program, buildArgs(p, s.Build, image, platform)...)
-	cmd.Env = os.Environ()
+	// buildx would run git in the context, and a Git directory there can make git run any program.
+	cmd.Env = append(os.Environ(), "BUILDX_GIT_INFO=false", "BUILDX_GIT_LABELS=false")
 	for i, ref := range s.Build.Secrets { // only these: .env must not configure the engine
 		if variable := p.Secrets[ref.Source].Environment; variable != "" {
 			cmd.Env = append(cmd.Env, secretVariable(i)+"="+p.Environment[variable])

@@ -23,8 +23,6 @@ const queryTimeout = 2 * time.Minute
 type Engine struct {
 	// Program is the path of docker or podman, or empty.
 	Program string
-	// HasPodman means that Podman is installed. It may then be the engine even if Program is docker, which can be an alias.
-	HasPodman bool
 	// VolumeDirs are the directories in which engines keep their volumes. They are read also if Program answers,
 	// because it may be the other engine, or talk to another daemon.
 	VolumeDirs []string
@@ -35,12 +33,10 @@ type Engine struct {
 // Find returns the engine of this machine. Docker is preferred.
 func Find() Engine {
 	e := Engine{VolumeDirs: []string{"/var/lib/docker/volumes", "/var/lib/containers/storage/volumes"}, ConfigFile: configFile()}
-	if path, err := exec.LookPath("podman"); err == nil {
-		e.Program = path
-		e.HasPodman = true
-	}
-	if path, err := exec.LookPath("docker"); err == nil {
-		e.Program = path
+	for _, name := range []string{"podman", "docker"} {
+		if path, err := exec.LookPath(name); err == nil {
+			e.Program = path
+		}
 	}
 	return e
 }

@@ -21,20 +21,6 @@ func engine(t *testing.T, script string) Engine {
 	return e
 }
 
-func TestFindNoticesPodmanBehindDocker(t *testing.T) {
-	dir := t.TempDir()
-	t.Setenv("PATH", dir)
-	for _, name := range []string{"docker", "podman"} {
-		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o700); err != nil {
-			t.Fatal(err)
-		}
-		got := Find()
-		if filepath.Base(got.Program) != "docker" || got.HasPodman != (name == "podman") {
-			t.Errorf("after installing %s, Find returns %+v", name, got)
-		}
-	}
-}
-
 func TestInventory(t *testing.T) {
 	e := engine(t, `case "$*" in
 "volume ls --quiet") echo shop_db; echo other ;;
@@ -94,6 +80,17 @@ func TestBuild(t *testing.T) {
 		if want := "build --tag=web --platform=linux/arm64 " + c.want; err != nil || log.String() != want {
 			t.Errorf("%s: got %q, %v; want %q", c.name, &log, err, want)
 		}
+	}
+}
+
+func TestBuildDoesNotRunGit(t *testing.T) {
+	t.Setenv("BUILDX_GIT_INFO", "true")
+	e := engine(t, `echo "$BUILDX_GIT_INFO $BUILDX_GIT_LABELS"`)
+	var log strings.Builder
+	service := types.ServiceConfig{WorkloadSpec: types.WorkloadSpec{Build: &types.BuildConfig{}}}
+	err := e.Build(t.Context(), &types.Project{}, service, "app", "", &log)
+	if err != nil || log.String() != "false false\n" {
+		t.Errorf("the engine has the settings %q for git (error: %v), want both false", &log, err)
 	}
 }
 

@@ -41,5 +41,10 @@ func Needs(p *types.Project, b *types.BuildConfig, image string) (paths, argumen
 			}
 		}
 	}
+	for _, ref := range b.Secrets { // the argument names the file, but not where a link leads
+		if file := p.Secrets[ref.Source].File; file != "" {
+			paths = append(paths, file)
+		}
+	}
 	return paths, arguments
 }
