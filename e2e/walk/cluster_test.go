@@ -243,6 +243,17 @@ func (c *cluster) startClients() {
 	}
 }
 
+// deliverBrokenVersion does the next turn of the loop now. If a fault has kept a broken version from the cluster, that version would
+// otherwise arrive after the application's recovery has ended.
+func (c *cluster) deliverBrokenVersion(a *app) {
+	a.mu.Lock()
+	broken := a.broken
+	a.mu.Unlock()
+	if a.reapplied && broken {
+		c.execute(c.t.Context(), commandLimit, testbed.Client, applyCommand(a))
+	}
+}
+
 // look returns the objects of an application. It waits for the API, and returns no objects if that stays unavailable.
 func (c *cluster) look(a *app) *view {
 	v := &view{}

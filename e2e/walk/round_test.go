@@ -168,6 +168,9 @@ func (r *round) check() []string {
 		u := r.newCall(&script.Call{Subject: a.name, Name: recoveryCall}, 0)
 		users = append(users, u)
 		group.Go(func() {
+			if r.struck {
+				c.deliverBrokenVersion(a)
+			}
 			u.up = u.recover()
 			u.checkData()
 		})
