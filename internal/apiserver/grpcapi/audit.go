@@ -110,10 +110,11 @@ type recordedStream struct {
 
 // RecvMsg implements grpc.ServerStream.
 func (r *recordedStream) RecvMsg(m any) error {
-	// A handler asks for a second message only after it has accepted the call. An exec may then run for hours without any output.
+	// A handler asks for a second message only after it has authorized the call. An exec may then run for hours without any output.
+	// It may also still fail, as after the upgrade of an HTTP connection.
 	r.mu.Lock()
 	if r.begun {
-		r.start()
+		r.noteRunningLocked()
 	}
 	r.mu.Unlock()
 	err := r.ServerStream.RecvMsg(m)
@@ -128,7 +129,7 @@ func (r *recordedStream) RecvMsg(m any) error {
 // SendMsg implements grpc.ServerStream.
 func (r *recordedStream) SendMsg(m any) error {
 	r.mu.Lock()
-	r.start()
+	r.noteRunningLocked()
 	if response, ok := m.(*wherryv1.PurgeVolumesResponse); ok && r.entry != nil && !r.over {
 		r.notePurged(response)
 	}
@@ -136,8 +137,8 @@ func (r *recordedStream) SendMsg(m any) error {
 	return r.ServerStream.SendMsg(m)
 }
 
-// start records once that the call has been accepted. The caller holds the lock.
-func (r *recordedStream) start() {
+// noteRunningLocked writes the event ResponseStarted, once.
+func (r *recordedStream) noteRunningLocked() {
 	if r.going || r.over {
 		return
 	}

@@ -88,15 +88,21 @@ func TestUnreadMiddlewares(t *testing.T) {
 }
 
 func TestUnreadVolumesOfTraefik(t *testing.T) {
-	with := func(volume string) string {
-		return workload("image: traefik, args: [--entryPoints.web.address=:80, --providers.file.directory=/c]",
-			"volumes: [{name: v, "+volume+"}]")
+	for _, c := range []struct {
+		name, path, volume string
+		reported           bool
+	}{
+		{"a claim", "/c", "persistentVolumeClaim: {claimName: c}", true},
+		{"a projected ConfigMap", "/c/tls", "projected: {sources: [{configMap: {name: c}}]}", true},
+		{"a ConfigMap", "/c", "configMap: {name: c}", false},
+		{"a claim for certificates", "/data", "persistentVolumeClaim: {claimName: c}", false},
+	} {
+		container := "image: traefik, args: [--providers.file.directory=/c], volumeMounts: [{name: v, mountPath: " + c.path + "}]"
+		got := lines(t, NotChecked, workload(container, "volumes: [{name: v, "+c.volume+"}]"))
+		if strings.Contains(strings.Join(got, "\n"), "has configuration in its volume v") != c.reported {
+			t.Errorf("%s: got %q; want the volume: %t", c.name, got, c.reported)
+		}
 	}
-	const want = "may read configuration from its volume v"
-	expectFindings(t, []findingCase{
-		{"a claim", with("persistentVolumeClaim: {claimName: c}"), NotChecked, want},
-		{"a projected ConfigMap", with("projected: {sources: [{configMap: {name: c}}]}"), NotChecked, want},
-	})
 }
 
 func TestListenerOnAPortOfTraefiksContainer(t *testing.T) {

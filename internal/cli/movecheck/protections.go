@@ -91,10 +91,10 @@ func (s *survey) checkGuard(r *route, g guard, all []guard) {
 // hasSpareProtections reports whether a route would have protections for its unknown guards, of kinds that no known guard needs as its
 // replacement. Several unknown guards need two kinds, because they may be authentication and an allow list.
 func (s *survey) hasSpareProtections(r *route, guards []guard) bool {
-	sources := map[string]bool{}
+	unread := map[string]bool{}
 	for _, g := range guards {
 		if g.kind == unknown && g.path == "" {
-			sources[g.source] = true
+			unread[g.source] = true
 		}
 	}
 	spare := 0
@@ -104,7 +104,7 @@ func (s *survey) hasSpareProtections(r *route, guards []guard) bool {
 			spare++
 		}
 	}
-	return spare >= min(len(sources), 2)
+	return spare >= min(len(unread), 2)
 }
 
 func (s *survey) reportFilter(g guard) {

@@ -411,7 +411,7 @@ func TestRemovedIdentityHeaders(t *testing.T) {
 	expectFindings(t, []findingCase{
 		{"Traefik's object", middleware(removal), NotChecked, want},
 		{"Traefik's file", inFile(removal), NotChecked, want},
-		{"Tailscale's header", middleware(`headers: {customRequestHeaders: {Tailscale-User-Login: ""}}`), NotChecked, "tailscale-user-login"},
+		{"Tailscale's header", middleware(`headers: {customRequestHeaders: {Tailscale-User-Login: ""}}`), NotChecked, "user-login"},
 		{"client certificates of ingress-nginx", nginxWith("", nginx+"auth-tls-secret: default/ca, "), NotChecked, "ssl-client-subject-dn"},
 		{"expression", middleware(expression), NotChecked, "sending ^x-"},
 		{"expression in a file", inFile(expression), NotChecked, "sending ^x-"},

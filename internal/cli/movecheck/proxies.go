@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"path"
 	"slices"
 	"strings"
 
@@ -12,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/safeyaml"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/protections"
 )
@@ -136,10 +138,6 @@ func (p *proxy) readTraefikFiles(c *cluster, r *report) {
 	}
 	for _, v := range p.pod.Spec.Volumes {
 		if v.ConfigMap == nil {
-			if v.EmptyDir == nil && len(p.keys("providers.file.")) > 0 {
-				r.add(NotChecked, p, "may read configuration from its volume %s, which was not read; look there for TLS options and "+
-					"routers", v.Name)
-			}
 			continue
 		}
 		for name, content := range p.configMap(c, v.ConfigMap.Name, r) {
@@ -153,6 +151,21 @@ func (p *proxy) readTraefikFiles(c *cluster, r *report) {
 	}
 	if len(p.keys("entrypoints.")) == 0 || len(p.keys("http.routers.")) > 0 {
 		r.add(NotChecked, p, "has entry points or routers in a file or a Secret; %s", byHand)
+	}
+	p.checkFileProvider(r)
+}
+
+// checkFileProvider reports the volumes other than ConfigMaps from which Traefik takes its dynamic configuration.
+func (p *proxy) checkFileProvider(r *report) {
+	source := cmp.Or(p.options["providers.file.directory"], p.options["providers.file.filename"])
+	if source == "" {
+		return
+	}
+	for _, m := range p.program.container(p.object).VolumeMounts {
+		wasRead := func(v corev1.Volume) bool { return v.Name == m.Name && v.ConfigMap != nil }
+		if beneath.Overlap(path.Clean(source), path.Clean(m.MountPath)) && !slices.ContainsFunc(p.pod.Spec.Volumes, wasRead) {
+			r.add(NotChecked, p, "has configuration in its volume %s, which was not read; look there for TLS options and routers", m.Name)
+		}
 	}
 }
 

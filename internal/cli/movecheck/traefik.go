@@ -217,7 +217,7 @@ func unreadMiddleware(name string) []guard {
 	switch {
 	case !namesAuthentication().MatchString(name):
 		return []guard{unread}
-	case namesNetworks().MatchString(name): // it may be either, such as an allow list in the namespace auth
+	case namesNetworks().MatchString(name): // it may be either, as in the namespace auth, so the route needs both
 		return []guard{guess, unread}
 	default:
 		return []guard{guess}

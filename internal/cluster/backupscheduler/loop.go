@@ -53,6 +53,8 @@ type task struct {
 	began  time.Time
 }
 
+func (t task) isVolumeBackup() bool { return t.node != "" }
+
 func (t task) conflictsWith(other task) bool {
 	return slices.ContainsFunc(t.needs, func(need string) bool { return slices.Contains(other.needs, need) })
 }
@@ -163,7 +165,7 @@ func (l *loop) admitLocked(ctx context.Context, t task) {
 	if len(blockers) > 0 {
 		return
 	}
-	if t.urgent || l.hasRoomLocked(t.node) {
+	if t.urgent || l.hasRoomLocked(t) {
 		l.startLocked(ctx, t)
 	}
 }
@@ -178,13 +180,13 @@ func (l *loop) conflictingLocked(t task) []task {
 	return conflicting
 }
 
-// hasRoomLocked reports whether the backup of a volume can start on a node or, if node is "", whether another task can start.
-func (l *loop) hasRoomLocked(node string) bool {
+// hasRoomLocked reports whether the cluster and, for the backup of a volume, its node can take a task.
+func (l *loop) hasRoomLocked(next task) bool {
 	var recent, onNode, recentOnNode int
 	for _, t := range l.running {
 		isRecent := time.Since(t.began) < longAfter
-		isOnNode := node != "" && t.node == node
-		sharesLimit := (t.node == "") == (node == "")
+		isOnNode := next.isVolumeBackup() && t.node == next.node
+		sharesLimit := t.isVolumeBackup() == next.isVolumeBackup()
 		if isRecent && sharesLimit {
 			recent++
 		}

@@ -193,7 +193,7 @@ func TestPlanWithoutAPointReplacesNoDataThatReturnMeanwhile(t *testing.T) {
 		b.live(backup("data"), wiped("v"))
 		b.server.Repository = slowRepository{b.backups, func() { b.nodes["n1"].Volumes["v"] = 1 }}
 		_, err := b.server.plan(b.Context(), b.user, claimTo(""))
-		b.wantError(err, "claim data has got data meanwhile")
+		b.wantError(err, "claim data has data again")
 	})
 }
 

@@ -187,16 +187,15 @@ func (p *planner) make(ctx context.Context) error {
 	return checkMoment(ctx, p)
 }
 
-// checkOnlyMissing refuses a plan that would replace data although nobody has named a point. A plan asks a node about the same data
-// more than once, and data that were missing at first can return meanwhile, for example by another restore.
+// checkOnlyMissing refuses a plan that would replace a claim's data although nobody has named a point. A plan asks a node about the
+// same data more than once, and data that were missing at first can return meanwhile, for example by another restore.
 func checkOnlyMissing(p *planner) error {
 	if p.hasMoment() {
 		return nil
 	}
 	for _, step := range p.plan.Steps {
 		if step.Target.Replaces {
-			return transfers.Refuse(transfers.Busy, "%s has got data meanwhile, and nothing was restored: repeat the command",
-				hostdirs.Describe(step.Name()))
+			return transfers.Refuse(transfers.Busy, "claim %s has data again, and nothing was restored: repeat the command", step.Claim)
 		}
 	}
 	return nil

@@ -63,6 +63,9 @@ func (p *accessPlan) readSiblings(ctx context.Context) error {
 	if apierrors.IsForbidden(err) { // a user who is confined to one namespace has started no other project
 		return nil
 	}
+	if err != nil {
+		return err
+	}
 	for _, other := range others {
 		if other.namespace == p.Namespace || other.Last.Directory != p.file.WorkingDir {
 			continue
@@ -72,7 +75,7 @@ func (p *accessPlan) readSiblings(ctx context.Context) error {
 			p.siblingMounts = append(p.siblingMounts, m)
 		}
 	}
-	return err
+	return nil
 }
 
 // showAccess prints the host paths and privileges of new pods, the local files that the cluster gets, and what the builds

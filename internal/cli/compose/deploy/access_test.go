@@ -102,12 +102,7 @@ func TestBuildOverAForeignImageNeedsConsent(t *testing.T) {
 		if unreachable {
 			w.Images = unreachableImports{}
 		}
-		w.Ask = func(context.Context, string) (string, error) {
-			if strings.Contains(w.output.String(), "becomes the image") {
-				return "n", nil
-			}
-			return "y", nil // to the build itself
-		}
+		w.decline()
 		w.refused(w.tryUp("services: {web: {build: ., pull_policy: build}}", UpOptions{}), "the answer was not yes")
 		w.printed(`becomes the image "localhost/shop/web:latest"`)
 	}
@@ -147,9 +142,14 @@ func TestEveryBuildNeedsConsentOnce(t *testing.T) {
 	const file = "services: {web: {restart: always, pull_policy: build, build: {context: ., secrets: [s]}}}\nsecrets: {s: {file: ./npmrc}}"
 	w.write("npmrc", "harmless")
 	w.decline()
-	w.refused(w.tryUp("services: {web: {build: .}}", UpOptions{}), "the answer was not yes")
+	w.refused(w.tryUp("services: {web: {build: ., pull_policy: build}}", UpOptions{}), "the answer was not yes")
+	w.printed("no sandbox")
 	w.up(file, UpOptions{Yes: true})
-	w.up(file, UpOptions{})
+	with := func(key string) string { return strings.Replace(file, "context: .,", "context: ., "+key+",", 1) }
+	w.up(with("additional_contexts: {base: 'docker-image://app'}"), UpOptions{})
+	for _, key := range []string{"dockerfile: .", "ssh: [default]", "network: host"} {
+		w.refused(w.tryUp(with(key), UpOptions{}), "the answer was not yes")
+	}
 
 	w.must(os.Remove(filepath.Join(w.dir, "npmrc")))
 	w.link("npmrc", t.TempDir())

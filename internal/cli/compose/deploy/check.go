@@ -139,8 +139,8 @@ func (p *preflight) checkPodSecurity(ctx context.Context, w *workload, namespace
 	if p.namespace == nil {
 		remedy = fmt.Sprintf("wherry create namespace %s && %s %s=%s", p.Namespace, remedy, projects.ProjectLabel, p.scope.label())
 	}
-	p.found.refuse("services.%s: %v; if Pod Security is the cause, and the file and the namespace's editors may have root on the node, "+
-		"run `%s`", w.Services[0].Name, err, remedy)
+	p.found.refuse("services.%s: %v; if Pod Security is the cause, and you trust the file and the namespace's editors with root on "+
+		"the node, run `%s`", w.Services[0].Name, err, remedy)
 	return nil
 }
 

@@ -34,6 +34,8 @@ type need struct {
 	pull, build bool
 	// taken means that the node has an image with this name already, or that the name is imported elsewhere in the cluster.
 	taken bool
+	// tentative means that the node has not been asked for the image yet, so the build may not take place.
+	tentative bool
 }
 
 // imagePlan is the part of a plan that finds, pulls and builds the images.
@@ -72,6 +74,7 @@ func (p *imagePlan) possibleBuilds() []need {
 	all := p.needs()
 	for i, n := range all {
 		_, all[i].build = p.howToGet(n, false)
+		all[i].tentative = true
 	}
 	return filter.Slice(all, func(n need) bool { return n.build })
 }

@@ -108,9 +108,12 @@ func (p *accessPlan) buildAccess(n need) []access {
 	for _, path := range paths {
 		locations[path] = project.Locate(path)
 	}
+	all := p.outside(name, "a build that reads", paths, locations)
 	// No list of harmless builds can be complete: Podman preprocesses Dockerfile.in, and every builder has the user's images.
-	all := []access{{service: name, text: "a build on this machine, which is no sandbox: a hostile build can reach your files and images"}}
-	all = append(all, p.outside(name, "a build that reads", paths, locations)...)
+	if !n.tentative {
+		const text = "a build on this machine, which is no sandbox: a hostile build can reach your files and images"
+		all = append(all, access{service: name, text: text})
+	}
 	for _, argument := range arguments {
 		all = append(all, access{service: name, text: fmt.Sprintf("a build on this machine with %q", argument)})
 	}

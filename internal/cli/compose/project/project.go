@@ -257,6 +257,7 @@ func (o Options) load(ctx context.Context, in *inputs, sources writtenSources, s
 		}
 		return cli.WithDotEnv(options)
 	}
+	// selectFiles must run before the second .env is read, which can set COMPOSE_FILE without selecting anything.
 	selectFiles := func(options *cli.ProjectOptions) error {
 		in.selectedHere = !o.namesFiles() && options.Environment[consts.ComposeFilePath] != ""
 		return cli.WithConfigFileEnv(options)
