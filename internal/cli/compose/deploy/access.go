@@ -48,13 +48,13 @@ type accessPlan struct {
 	changes  *objectPlan
 	data     *dataPlan
 
-	// siblingMounts has the mounts of the other projects that were last started from this directory.
-	siblingMounts []mount
+	// foreignMounts has the recorded mounts of the other projects on the node.
+	foreignMounts []mount
 	shown         []access
 }
 
-// readSiblings fills siblingMounts. A file can rename its project, while the containers of the former name keep writing.
-func (p *accessPlan) readSiblings(ctx context.Context) error {
+// readForeignMounts fills foreignMounts. A file can rename its project, while the containers of the former name keep writing.
+func (p *accessPlan) readForeignMounts(ctx context.Context) error {
 	hasHostPaths := slices.ContainsFunc(p.services.full.Mounts, func(m translate.Mount) bool { return m.HostPath != "" })
 	if !hasHostPaths {
 		return nil
@@ -67,12 +67,11 @@ func (p *accessPlan) readSiblings(ctx context.Context) error {
 		return err
 	}
 	for _, other := range others {
-		if other.namespace == p.Namespace || other.Last.Directory != p.file.WorkingDir {
-			continue
-		}
 		for _, m := range other.Mounts {
-			m.Service += " of project " + other.Project
-			p.siblingMounts = append(p.siblingMounts, m)
+			if other.namespace != p.Namespace && m.Node == p.site.node.Name {
+				m.Service += " of project " + other.Project
+				p.foreignMounts = append(p.foreignMounts, m)
+			}
 		}
 	}
 	return nil
@@ -268,6 +267,10 @@ func (p *accessPlan) hostPathAccess(service, path string, readOnly bool) access 
 		a.harmless = false
 		a.text += ", through a symbolic link"
 	}
+	if a.harmless && project.IsHidden(path) { // the node is root, and follows a link there
+		a.harmless = false
+		a.text += ", which you cannot examine for links"
+	}
 	isTimeZone := path == "/etc/localtime" || path == "/etc/timezone"
 	if isTimeZone && readOnly {
 		a.harmless = true
@@ -288,7 +291,7 @@ func (p *accessPlan) hostPathAccess(service, path string, readOnly bool) access 
 // a symbolic link, and so redirect the mount. A service that mounts / does not count, because it can reach every file already.
 // All live workloads count, because a failed Up leaves workloads that the record no longer describes.
 func (p *accessPlan) writerAbove(path string) string {
-	all := slices.Concat(p.record.Mounts, workloadMounts(p.workloads), p.oneOffMounts(), p.siblingMounts)
+	all := slices.Concat(p.record.Mounts, workloadMounts(p.workloads), p.oneOffMounts(), p.foreignMounts)
 	for _, m := range p.services.full.Mounts {
 		all = append(all, mount{Service: m.Service, ReadOnly: m.ReadOnly, HostPath: m.HostPath})
 	}
@@ -329,7 +332,7 @@ func (p *accessPlan) redirectable() []access {
 	}
 	var all []access
 	for _, m := range mounts {
-		linked := p.site.local && project.HasLink(m.HostPath, p.file.Home)
+		linked := p.site.local && (project.HasLink(m.HostPath, p.file.Home) || project.IsHidden(m.HostPath))
 		if linked || p.writerAbove(m.HostPath) != "" {
 			all = append(all, p.hostPathAccess(m.Service, m.HostPath, m.ReadOnly))
 		}

@@ -1,9 +1,11 @@
 package project
 
 import (
+	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 )
 
 // Location says where a path led at one time. A container that mounts a parent of the path can change that at any time, so consent
@@ -42,6 +44,12 @@ func FollowLinks(path string) string {
 		return filepath.Join(FollowLinks(parent), filepath.Base(path))
 	}
 	return path
+}
+
+// IsHidden reports whether this process cannot see whether a path exists, as in a directory that only root may search.
+func IsHidden(path string) bool {
+	_, err := os.Lstat(path)
+	return err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR)
 }
 
 // HasLink reports whether a path has a symbolic link, other than in the directory home.

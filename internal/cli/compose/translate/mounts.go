@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
@@ -93,6 +94,9 @@ func (c *container) mountVolume(name string, source corev1.VolumeSource, m corev
 
 // record adds a mount to the result. A hook has the mounts of its service, which are recorded once.
 func (c *container) record(m mount, data Mount) {
+	if !utf8.ValidString(data.HostPath) { // the API would store another path than the one that the user has agreed to
+		c.refuse("volumes", fmt.Sprintf("the path %q is not valid UTF-8", data.HostPath), "rename it")
+	}
 	data.Service = c.service
 	data.Target = m.Target
 	data.ReadOnly = m.ReadOnly || data.Place == InSecret
