@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
@@ -13,17 +12,11 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
-	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/projects"
-	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/filter"
-	"github.com/wherry-project/wherry/internal/cli/compose/project"
-	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
 // access is something beyond its container that a service can reach.
@@ -48,33 +41,11 @@ type accessPlan struct {
 	changes  *objectPlan
 	data     *dataPlan
 
-	// foreignMounts has the recorded mounts of the other projects on the node.
-	foreignMounts []mount
-	shown         []access
-}
-
-// readForeignMounts fills foreignMounts. A file can rename its project, while the containers of the former name keep writing.
-func (p *accessPlan) readForeignMounts(ctx context.Context) error {
-	hasHostPaths := slices.ContainsFunc(p.services.full.Mounts, func(m translate.Mount) bool { return m.HostPath != "" })
-	if !hasHostPaths {
-		return nil
-	}
-	others, err := records(ctx, p.Kube, metav1.NamespaceAll)
-	if apierrors.IsForbidden(err) { // a user who is confined to one namespace has started no other project
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	for _, other := range others {
-		for _, m := range other.Mounts {
-			if other.namespace != p.Namespace && m.Node == p.site.node.Name {
-				m.Service += " of project " + other.Project
-				p.foreignMounts = append(p.foreignMounts, m)
-			}
-		}
-	}
-	return nil
+	// foreignMounts has the mounts of the other projects on the node, and podMounts those of this project's pods.
+	foreignMounts, podMounts []hostMount
+	// templates has the workloads that get new pods.
+	templates []*workload
+	shown     []access
 }
 
 // showAccess prints the host paths and privileges of new pods, the local files that the cluster gets, and what the builds
@@ -161,6 +132,7 @@ func (p *accessPlan) allAccess(pending []need) ([]access, error) {
 	if err != nil {
 		return nil, err
 	}
+	p.templates = templates
 	all := slices.Concat(p.settings(), p.imports(), p.inheritedData(), p.addedLogins())
 	for _, f := range p.services.result.Foreign {
 		all = append(all, access{service: f.Service, text: f.Text})
@@ -171,7 +143,7 @@ func (p *accessPlan) allAccess(pending []need) ([]access, error) {
 	for _, w := range p.changes.wanted { // a symbolic link can appear while the template stays the same
 		all = append(all, filter.Slice(p.accessOf(w), p.needsConsent)...)
 	}
-	all = append(all, filter.Slice(p.redirectable(), p.needsConsent)...)
+	all = append(all, filter.Slice(slices.Concat(p.redirectable(), p.aboveOtherProjects()), p.needsConsent)...)
 	for _, n := range filter.Slice(pending, func(n need) bool { return n.build }) {
 		all = append(all, p.buildAccess(n)...)
 	}
@@ -210,7 +182,7 @@ func (p *accessPlan) accessOf(w *workload) []access {
 		for _, m := range c.VolumeMounts {
 			for _, v := range spec.Volumes {
 				if v.Name == m.Name && v.HostPath != nil {
-					all = append(all, p.hostPathAccess(name, v.HostPath.Path, m.ReadOnly))
+					all = append(all, p.hostPathAccess(hostMount{name, v.HostPath.Path, m})...)
 				}
 				if v.Name == m.Name && v.NFS != nil {
 					all = append(all, access{service: name, text: fmt.Sprintf("NFS export %q", v.NFS.Server+":"+v.NFS.Path)})
@@ -256,122 +228,6 @@ func privileges(spec *corev1.PodSpec, c corev1.Container, options podspec.Option
 		add(true, fmt.Sprintf("device %q", device.HostPath))
 	}
 	return texts
-}
-
-func (p *accessPlan) hostPathAccess(service, path string, readOnly bool) access {
-	a := access{service: service, text: fmt.Sprintf("host path %q", path)}
-	if p.site.local {
-		a = p.localAccess(service, "host path", path, project.Locate(path))
-	}
-	if a.harmless && project.HasLink(path, p.file.Home) { // the node follows it later, and has another /proc/self
-		a.harmless = false
-		a.text += ", through a symbolic link"
-	}
-	if a.harmless && project.IsHidden(path) { // the node is root, and follows a link there
-		a.harmless = false
-		a.text += ", which you cannot examine for links"
-	}
-	isTimeZone := path == "/etc/localtime" || path == "/etc/timezone"
-	if isTimeZone && readOnly {
-		a.harmless = true
-	}
-	if readOnly {
-		a.text += ", read-only"
-	} else {
-		a.text += ", writable"
-	}
-	if writer := p.writerAbove(path); writer != "" {
-		a.harmless = false
-		a.text += ", which service " + writer + " can replace by a link to any path of the node"
-	}
-	return a
-}
-
-// writerAbove returns a service that can write to a parent of a host path, or "". Such a service could replace a part of the path by
-// a symbolic link, and so redirect the mount. A service that mounts / does not count, because it can reach every file already.
-// All live workloads count, because a failed Up leaves workloads that the record no longer describes.
-func (p *accessPlan) writerAbove(path string) string {
-	all := slices.Concat(p.record.Mounts, workloadMounts(p.workloads), p.oneOffMounts(), p.foreignMounts)
-	for _, m := range p.services.full.Mounts {
-		all = append(all, mount{Service: m.Service, ReadOnly: m.ReadOnly, HostPath: m.HostPath})
-	}
-	var writers []string
-	for _, m := range all {
-		if !m.ReadOnly && m.HostPath != "/" && p.isParent(m.HostPath, path) {
-			writers = append(writers, m.Service)
-		}
-	}
-	if len(writers) == 0 {
-		return ""
-	}
-	return slices.Min(writers)
-}
-
-// isParent reports whether a directory of the node is above a path, by their names or after following links. The project's
-// directory has two names if the user has entered it through a link.
-func (p *accessPlan) isParent(dir, path string) bool {
-	isAbove := func(dir, path string) bool { return dir != path && beneath.Within(path, dir) }
-	switch {
-	case dir == "": // a claim's mount
-		return false
-	case isAbove(dir, path):
-		return true
-	}
-	return p.site.local && isAbove(project.FollowLinks(dir), project.FollowLinks(path))
-}
-
-// redirectable returns the host paths that a link can redirect, in the pods that may outlast this command. The node resolves a path
-// again whenever it starts a container.
-func (p *accessPlan) redirectable() []access {
-	// A workload with a successor counts, because it stays if a dependency of the successor fails. A stopped workload counts,
-	// because `start` asks nothing.
-	mounts := workloadMounts(p.changes.staying())
-	for _, m := range p.oneOffMounts() {
-		m.Service += " (run)" // consent to a path of `run -v` must not let the file mount that path later
-		mounts = append(mounts, m)
-	}
-	var all []access
-	for _, m := range mounts {
-		linked := p.site.local && (project.HasLink(m.HostPath, p.file.Home) || project.IsHidden(m.HostPath))
-		if linked || p.writerAbove(m.HostPath) != "" {
-			all = append(all, p.hostPathAccess(m.Service, m.HostPath, m.ReadOnly))
-		}
-	}
-	return all
-}
-
-// workloadMounts returns the host paths in the workloads' templates.
-func workloadMounts(workloads []*workload) []mount {
-	var all []mount
-	for _, w := range workloads {
-		all = append(all, hostMounts(&w.template.Spec, w.Services)...)
-	}
-	return all
-}
-
-// oneOffMounts returns the host paths of the one-off pods that have not ended. The record lacks those of `run -v`.
-func (p *accessPlan) oneOffMounts() []mount {
-	var all []mount
-	for _, pod := range p.pods {
-		if p.scope.isOneOff(pod) && !podstate.Done(pod) {
-			all = append(all, hostMounts(&pod.Spec, []service{{Name: cmp.Or(pod.Annotations[runAnnotation], pod.Name)}})...)
-		}
-	}
-	return all
-}
-
-func hostMounts(spec *corev1.PodSpec, services []service) []mount {
-	var all []mount
-	for _, c := range containers(spec) {
-		for _, m := range c.VolumeMounts {
-			for _, v := range spec.Volumes {
-				if v.Name == m.Name && v.HostPath != nil {
-					all = append(all, mount{Service: serviceOfContainer(services, c.Name), ReadOnly: m.ReadOnly, HostPath: v.HostPath.Path})
-				}
-			}
-		}
-	}
-	return all
 }
 
 // serviceOfContainer returns the name of the service that runs in a container. Hooks count as the first service.

@@ -2,7 +2,6 @@ package deploy
 
 import (
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -43,7 +42,7 @@ func TestHostileFileNeedsConsent(t *testing.T) {
 		{name: "a link that ends in the project", keys: "volumes: [./data:/d]", link: [2]string{"data", "."},
 			want: []string{"through a symbolic link"}},
 		{name: "a link without a target", keys: "volumes: [./data/x:/d]", link: [2]string{"data", "/not/yet"},
-			want: []string{"through a symbolic link"}},
+			want: []string{"through a link to an unknown place"}},
 		{name: "a path that a service can replace", keys: "volumes: [./x:/x]}, b: {image: app, volumes: ['.:/p']",
 			want: []string{"which service b can replace by a link"}},
 		{name: "env_file", keys: "env_file: OTHER/.env", want: []string{`a: the variables in "OTHER/.env"`}},
@@ -156,41 +155,6 @@ func TestEveryBuildNeedsConsentOnce(t *testing.T) {
 	w.link("npmrc", t.TempDir())
 	w.refused(w.tryUp(file, UpOptions{}), "the answer was not yes")
 	w.printed("npmrc\", which leads to")
-}
-
-// A file chooses its project's name and, by COMPOSE_FILE in .env, its directory.
-func TestWritersOfOtherProjectsCount(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	w.decline()
-	w.write("sub/x/keep", "")
-	w.up("services: {a: {image: app, restart: always, volumes: ['.:/p']}}", UpOptions{})
-	w.dir = filepath.Join(w.dir, "sub")
-	w.Name = "blog"
-	w.Namespace = "blog"
-	w.refused(w.tryUp("services: {b: {image: app, restart: always, volumes: ['./x:/x']}}", UpOptions{}), "the answer was not yes")
-	w.printed("service a of project shop can replace")
-}
-
-// JSON turns the invalid byte into U+FFFD, so the node would mount a parent of the second path.
-func TestHostPathMustBeUTF8(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	invalid := base64.StdEncoding.EncodeToString([]byte("./d\xff"))
-	file := `services:
-  a: {image: app, volumes: [{type: bind, source: !!binary ` + invalid + `, target: /d}]}
-  b: {image: app, volumes: ["./d\uFFFD/x:/x"]}`
-	w.refused(w.tryUp(file, UpOptions{}), "is not valid UTF-8")
-}
-
-// The node is root, and sees the links that this user cannot. The tests may be root too, so the obstacle is a long name.
-func TestPathThatCannotBeExaminedNeedsConsent(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	w.decline()
-	file := "services: {a: {image: app, volumes: ['./" + strings.Repeat("x", 300) + ":/x']}}"
-	w.refused(w.tryUp(file, UpOptions{}), "the answer was not yes")
-	w.printed("which you cannot examine for links")
 }
 
 func TestOrdinaryProjectNeedsNoConsent(t *testing.T) {

@@ -5,6 +5,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"syscall"
 )
 
@@ -60,4 +62,57 @@ func HasLink(path, home string) bool {
 		}
 	}
 	return false
+}
+
+// maxLinks is the number of symbolic links that Linux follows in a path.
+const maxLinks = 40
+
+// lookUp calls visit for each directory entry that Linux looks up to open a path, until visit returns false.
+func lookUp(path string, visit func(dir, name string) bool) {
+	dir := "/"
+	if !filepath.IsAbs(path) {
+		dir = "."
+	}
+	names := strings.Split(path, "/")
+	for links := 0; len(names) > 0 && links <= maxLinks; {
+		name := names[0]
+		names = names[1:]
+		if name == "" || name == "." || name == ".." {
+			dir = filepath.Join(dir, name)
+			continue
+		}
+		if !visit(dir, name) {
+			return
+		}
+		target, err := os.Readlink(filepath.Join(dir, name))
+		if err != nil {
+			dir = filepath.Join(dir, name)
+			continue
+		}
+		links++
+		names = append(strings.Split(target, "/"), names...)
+		if filepath.IsAbs(target) {
+			dir = "/"
+		}
+	}
+}
+
+// Hops returns the directory entries that Linux looks up to open a path, each by a name without links. A missing entry counts as a
+// directory, because the node creates missing directories. Whoever can replace a hop can redirect the path.
+func Hops(path string) []string {
+	var hops []string
+	lookUp(path, func(dir, name string) bool {
+		hops = append(hops, filepath.Join(dir, name))
+		return true
+	})
+	return hops
+}
+
+// LocateMount is Locate for a path that the node resolves later. The node has another /proc/self, and can create a link's target.
+func LocateMount(path string) Location {
+	at := Locate(path)
+	isDangling := HasLink(at.Resolved, "")
+	isLinkOfProc := func(hop string) bool { return Within(hop, "/proc") && HasLink(hop, "") }
+	at.Unknown = at.Unknown || isDangling || slices.ContainsFunc(Hops(path), isLinkOfProc)
+	return at
 }

@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -15,8 +14,6 @@ import (
 )
 
 const (
-	// maxLinks is the number of symbolic links that Linux follows in a path.
-	maxLinks = 40
 	// ctimeTick exceeds the tick of the kernel's coarse clock. Two changes within one tick can have the same ctime.
 	ctimeTick = 20 * time.Millisecond
 )
@@ -42,34 +39,11 @@ func watch(path string) (finish func(home string) Location) {
 // entriesOn returns the entries that the kernel looks up to open a path, up to the first that is missing.
 func entriesOn(path string) []entry {
 	var entries []entry
-	dir := "/"
-	if !filepath.IsAbs(path) {
-		dir = "."
-	}
-	names := strings.Split(path, "/")
-	for links := 0; len(names) > 0 && links <= maxLinks; {
-		name := names[0]
-		names = names[1:]
-		if name == "" || name == "." || name == ".." {
-			dir = filepath.Join(dir, name)
-			continue
-		}
+	lookUp(path, func(dir, name string) bool {
 		e := noteEntry(dir, name)
 		entries = append(entries, e)
-		if e.info == nil {
-			break
-		}
-		target, err := os.Readlink(e.path)
-		if err != nil {
-			dir = e.path
-			continue
-		}
-		links++
-		names = append(strings.Split(target, "/"), names...)
-		if filepath.IsAbs(target) {
-			dir = "/"
-		}
-	}
+		return e.info != nil
+	})
 	return entries
 }
 
