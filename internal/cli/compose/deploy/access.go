@@ -41,7 +41,7 @@ type accessPlan struct {
 	changes  *objectPlan
 	data     *dataPlan
 
-	// foreignMounts has the mounts of the other projects on the node, and podMounts those of this project's pods.
+	// foreignMounts has the mounts of the other projects on the node, and podMounts those of this project's pods and workloads.
 	foreignMounts, podMounts []hostMount
 	// templates has the workloads that get new pods.
 	templates []*workload
@@ -143,7 +143,7 @@ func (p *accessPlan) allAccess(pending []need) ([]access, error) {
 	for _, w := range p.changes.wanted { // a symbolic link can appear while the template stays the same
 		all = append(all, filter.Slice(p.accessOf(w), p.needsConsent)...)
 	}
-	all = append(all, filter.Slice(slices.Concat(p.redirectable(), p.aboveOtherProjects()), p.needsConsent)...)
+	all = append(all, filter.Slice(slices.Concat(p.redirectable(), p.betweenProjects()), p.needsConsent)...)
 	for _, n := range filter.Slice(pending, func(n need) bool { return n.build }) {
 		all = append(all, p.buildAccess(n)...)
 	}
@@ -181,14 +181,14 @@ func (p *accessPlan) accessOf(w *workload) []access {
 		}
 		for _, m := range c.VolumeMounts {
 			for _, v := range spec.Volumes {
-				if v.Name == m.Name && v.HostPath != nil {
-					all = append(all, p.hostPathAccess(hostMount{name, v.HostPath.Path, m})...)
-				}
 				if v.Name == m.Name && v.NFS != nil {
 					all = append(all, access{service: name, text: fmt.Sprintf("NFS export %q", v.NFS.Server+":"+v.NFS.Path)})
 				}
 			}
 		}
+	}
+	for _, m := range hostMounts(spec, w.Services) {
+		all = append(all, p.hostPathAccess(m)...)
 	}
 	for _, network := range projects.SharedNetworks(w.template.Labels) {
 		all = append(all, access{service: w.Services[0].Name, text: "the services of other projects in the network " + network})

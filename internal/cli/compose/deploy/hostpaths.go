@@ -23,59 +23,69 @@ import (
 // hostMount is a service's mount of a host path.
 type hostMount struct {
 	service, path string
-	corev1.VolumeMount
+	// readOnly means that the path itself is read-only. writable means that the service can write to the path or to a mount below it.
+	readOnly, writable bool
 }
 
-// mayWrite reports whether the service can write to the path, or to a mount below it.
-func (m hostMount) mayWrite() bool { return !m.ReadOnly || m.RecursiveReadOnly == nil }
-
-// readOtherMounts fills foreignMounts and podMounts. A file can rename its project, and the pods of a former template can outlast a
-// failed Up.
+// readOtherMounts fills foreignMounts and podMounts, unless the user may not look into other namespaces. Other projects count because
+// a file can rename its project. Their workloads count because `start` asks nothing, and pods because they can outlast their template.
 func (p *accessPlan) readOtherMounts(ctx context.Context) error {
 	if !slices.ContainsFunc(p.services.full.Mounts, func(m translate.Mount) bool { return m.HostPath != "" }) {
 		return nil
 	}
-	onNode := metav1.ListOptions{LabelSelector: projects.ProjectLabel, FieldSelector: "spec.nodeName=" + p.site.node.Name}
-	pods, err := p.Kube.CoreV1().Pods(metav1.NamespaceAll).List(ctx, onNode)
-	if apierrors.IsForbidden(err) { // a user who is confined to one namespace has started no other project
+	templates, err := p.projectPods(ctx)
+	if apierrors.IsForbidden(err) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	for i := range pods.Items {
-		pod := &pods.Items[i]
-		name := cmp.Or(pod.Labels[projects.ServiceLabel], pod.Name)
+	for _, t := range templates {
+		name := cmp.Or(t.Labels[projects.ServiceLabel], t.Name)
 		switch {
-		case podstate.Done(pod):
-		case pod.Namespace != p.Namespace:
-			name += " of project " + pod.Labels[projects.ProjectLabel]
-			p.foreignMounts = append(p.foreignMounts, hostMounts(&pod.Spec, []service{{Name: name}})...)
-		case !p.scope.isOneOff(pod):
-			p.podMounts = append(p.podMounts, hostMounts(&pod.Spec, []service{{Name: name}})...)
-		}
-	}
-	others, err := records(ctx, p.Kube, metav1.NamespaceAll) // a stopped service has no pod
-	if err != nil {
-		return err
-	}
-	for _, other := range others {
-		for _, m := range other.Mounts {
-			if other.namespace != p.Namespace && m.Node == p.site.node.Name {
-				p.foreignMounts = append(p.foreignMounts, recordedMount(m.Service+" of project "+other.Project, m.HostPath, m.ReadOnly))
-			}
+		case cmp.Or(t.Spec.NodeName, t.Spec.NodeSelector[corev1.LabelHostname]) != p.site.node.Name:
+		case t.Namespace != p.Namespace:
+			name += " of project " + t.Labels[projects.ProjectLabel]
+			p.foreignMounts = append(p.foreignMounts, hostMounts(&t.Spec, []service{{Name: name}})...)
+		case t.Annotations[runAnnotation] == "": // oneOffMounts has the pods of `run`
+			p.podMounts = append(p.podMounts, hostMounts(&t.Spec, []service{{Name: name}})...)
 		}
 	}
 	return nil
 }
 
-// recordedMount returns a mount of which no details are known.
-func recordedMount(service, path string, readOnly bool) hostMount {
-	m := corev1.VolumeMount{ReadOnly: readOnly, RecursiveReadOnly: new(corev1.RecursiveReadOnlyIfPossible)}
-	return hostMount{service, path, m}
+// projectPods returns the pods of all projects that have not ended, and the templates of all projects' workloads.
+func (p *accessPlan) projectPods(ctx context.Context) ([]corev1.PodTemplateSpec, error) {
+	ofProjects := metav1.ListOptions{LabelSelector: projects.ProjectLabel}
+	pods, err := p.Kube.CoreV1().Pods(metav1.NamespaceAll).List(ctx, ofProjects)
+	if err != nil {
+		return nil, err
+	}
+	deployments, err := p.Kube.AppsV1().Deployments(metav1.NamespaceAll).List(ctx, ofProjects)
+	if err != nil {
+		return nil, err
+	}
+	jobs, err := p.Kube.BatchV1().Jobs(metav1.NamespaceAll).List(ctx, ofProjects)
+	if err != nil {
+		return nil, err
+	}
+	var all []corev1.PodTemplateSpec
+	for _, pod := range pods.Items {
+		if !podstate.Done(&pod) {
+			all = append(all, corev1.PodTemplateSpec{ObjectMeta: pod.ObjectMeta, Spec: pod.Spec})
+		}
+	}
+	for _, d := range deployments.Items {
+		all = append(all, corev1.PodTemplateSpec{ObjectMeta: d.ObjectMeta, Spec: d.Spec.Template.Spec})
+	}
+	for _, j := range jobs.Items {
+		all = append(all, corev1.PodTemplateSpec{ObjectMeta: j.ObjectMeta, Spec: j.Spec.Template.Spec})
+	}
+	return all, nil
 }
 
-// hostPathAccess describes a mount, once for each service that can redirect it.
+// hostPathAccess describes a mount, and each service of this project that can redirect it. The texts are what the user's consent
+// is about, so they must be the same in each run.
 func (p *accessPlan) hostPathAccess(m hostMount) []access {
 	a := access{service: m.service, text: fmt.Sprintf("host path %q", m.path)}
 	if p.site.local {
@@ -90,37 +100,39 @@ func (p *accessPlan) hostPathAccess(m hostMount) []access {
 		a.text += ", which you cannot examine for links"
 	}
 	isTimeZone := m.path == "/etc/localtime" || m.path == "/etc/timezone"
-	if isTimeZone && m.ReadOnly {
+	if isTimeZone && m.readOnly {
 		a.harmless = true
 	}
 	switch {
-	case !m.ReadOnly:
+	case !m.readOnly:
 		a.text += ", writable"
-	case m.mayWrite():
+	case m.writable:
 		a.text += ", read-only except for the mounts below it"
 	default:
 		a.text += ", read-only"
 	}
-	var redirected []access
-	for _, writer := range p.writersAbove(m.path, p.allMounts()) {
-		text := a.text + ", which service " + writer + " can replace by a link to any path of the node"
-		redirected = append(redirected, access{service: m.service, text: text})
-	}
-	if len(redirected) > 0 {
-		return redirected
-	}
-	return []access{a}
+	return append([]access{a}, p.redirections(m, p.ownMounts())...)
 }
 
-// allMounts returns the mounts that exist or are going to. All live workloads count, because a failed Up leaves workloads that the
-// record no longer describes.
-func (p *accessPlan) allMounts() []hostMount {
-	all := slices.Concat(workloadMounts(p.workloads), workloadMounts(p.templates), p.oneOffMounts(), p.podMounts, p.foreignMounts)
+// redirections describes each service that can redirect a mount by one of some other mounts.
+func (p *accessPlan) redirections(m hostMount, others []hostMount) []access {
+	var all []access
+	for _, writer := range p.writersAbove(m.path, others) {
+		text := fmt.Sprintf("host path %q, which service %s can replace by a link to any path of the node", m.path, writer)
+		all = append(all, access{service: m.service, text: text})
+	}
+	return all
+}
+
+// ownMounts returns the project's mounts that exist or are going to. All live workloads count, because a failed Up leaves workloads
+// that the record no longer describes.
+func (p *accessPlan) ownMounts() []hostMount {
+	all := slices.Concat(workloadMounts(p.workloads), workloadMounts(p.templates), p.oneOffMounts(), p.podMounts)
 	for _, m := range p.record.Mounts {
-		all = append(all, recordedMount(m.Service, m.HostPath, m.ReadOnly))
+		all = append(all, hostMount{service: m.Service, path: m.HostPath, writable: !m.ReadOnly})
 	}
 	for _, m := range p.services.full.Mounts {
-		all = append(all, recordedMount(m.Service, m.HostPath, m.ReadOnly))
+		all = append(all, hostMount{service: m.Service, path: m.HostPath, writable: !m.ReadOnly})
 	}
 	return all
 }
@@ -135,7 +147,7 @@ func (p *accessPlan) writersAbove(path string, mounts []hostMount) []string {
 	var writers []string
 	for _, m := range mounts {
 		isClaim := m.path == ""
-		if isClaim || m.path == "/" || !m.mayWrite() {
+		if isClaim || m.path == "/" || !m.writable {
 			continue
 		}
 		names := []string{m.path}
@@ -166,17 +178,23 @@ func (p *accessPlan) redirectable() []access {
 	var all []access
 	for _, m := range mounts {
 		linked := p.site.local && (project.HasLink(m.path, p.file.Home) || project.IsHidden(m.path))
-		if linked || len(p.writersAbove(m.path, p.allMounts())) > 0 {
+		if linked || len(p.writersAbove(m.path, p.ownMounts())) > 0 {
 			all = append(all, p.hostPathAccess(m)...)
 		}
 	}
 	return all
 }
 
-// aboveOtherProjects returns the mounts of new pods by which a service can redirect a mount of another project.
-func (p *accessPlan) aboveOtherProjects() []access {
+// betweenProjects returns the new mounts that another project can redirect, or by which a service can redirect a mount of
+// another project. Only the project that comes second is asked.
+func (p *accessPlan) betweenProjects() []access {
 	var all []access
+	live := workloadMounts(p.workloads)
 	for _, m := range workloadMounts(p.templates) {
+		if slices.Contains(live, m) {
+			continue
+		}
+		all = append(all, p.redirections(m, p.foreignMounts)...)
 		canRedirect := func(foreign hostMount) bool { return len(p.writersAbove(foreign.path, []hostMount{m})) > 0 }
 		if slices.ContainsFunc(p.foreignMounts, canRedirect) {
 			text := fmt.Sprintf("host path %q, in which it can replace another project's mount by a link to any path of the node", m.path)
@@ -212,7 +230,12 @@ func hostMounts(spec *corev1.PodSpec, services []service) []hostMount {
 		for _, m := range c.VolumeMounts {
 			for _, v := range spec.Volumes {
 				if v.Name == m.Name && v.HostPath != nil {
-					all = append(all, hostMount{serviceOfContainer(services, c.Name), v.HostPath.Path, m})
+					all = append(all, hostMount{
+						service:  serviceOfContainer(services, c.Name),
+						path:     v.HostPath.Path,
+						readOnly: m.ReadOnly,
+						writable: !m.ReadOnly || m.RecursiveReadOnly == nil,
+					})
 				}
 			}
 		}

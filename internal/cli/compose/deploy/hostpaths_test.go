@@ -124,3 +124,35 @@ func TestWritableMountsBelowAReadOnlyPathNeedConsent(t *testing.T) {
 		w.printed("read-only except for the mounts below it")
 	}
 }
+
+func TestConsentToALinkOfProcNamesNoProcess(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.up(mounting("a", "'/proc/mounts:/mounts:ro'"), UpOptions{})
+	w.printed(`host path "/proc/mounts", through a link to an unknown place`)
+}
+
+func TestOnlyTheSecondProjectIsAsked(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.up(mounting("b", "./d/x:/x"), UpOptions{})
+	w.rename("blog")
+	w.up(mounting("a", "./d:/d"), UpOptions{})
+	w.rename("shop")
+	w.decline()
+	w.up(mounting("b", "./d/x:/x"), UpOptions{})
+}
+
+func TestStoppedProjectCountsUntilDown(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.up(mounting("a", "'.:/p:ro,rslave'"), UpOptions{})
+	first := w.project()
+	w.must(first.Stop(t.Context(), nil, nil))
+	w.takeLog()
+	w.rename("blog")
+	w.decline()
+	w.refused(w.tryUp(mounting("b", "./x:/x"), UpOptions{}), declined)
+	w.must(first.Down(t.Context(), DownOptions{}))
+	w.up(mounting("b", "./x:/x"), UpOptions{})
+}

@@ -54,7 +54,7 @@ func IsHidden(path string) bool {
 	return err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR)
 }
 
-// HasLink reports whether a path has a symbolic link, other than in the directory home.
+// HasLink reports whether a path has a symbolic link. If the path is in the directory home, that directory and its parents do not count.
 func HasLink(path, home string) bool {
 	for ; path != home && path != filepath.Dir(path); path = filepath.Dir(path) {
 		if info, err := os.Lstat(path); err == nil && info.Mode()&fs.ModeSymlink != 0 {
@@ -110,9 +110,13 @@ func Hops(path string) []string {
 
 // LocateMount is Locate for a path that the node resolves later. The node has another /proc/self, and can create a link's target.
 func LocateMount(path string) Location {
-	at := Locate(path)
-	isDangling := HasLink(at.Resolved, "")
 	isLinkOfProc := func(hop string) bool { return Within(hop, "/proc") && HasLink(hop, "") }
-	at.Unknown = at.Unknown || isDangling || slices.ContainsFunc(Hops(path), isLinkOfProc)
+	if slices.ContainsFunc(Hops(path), isLinkOfProc) {
+		return Location{Resolved: path, Unknown: true}
+	}
+	at := Locate(path)
+	if HasLink(at.Resolved, "") { // its target is missing
+		at.Unknown = true
+	}
 	return at
 }
