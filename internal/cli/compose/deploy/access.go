@@ -143,7 +143,7 @@ func (p *accessPlan) allAccess(pending []need) ([]access, error) {
 	for _, w := range p.changes.wanted { // a symbolic link can appear while the template stays the same
 		all = append(all, filter.Slice(p.accessOf(w), p.needsConsent)...)
 	}
-	all = append(all, filter.Slice(slices.Concat(p.redirectable(), p.betweenProjects()), p.needsConsent)...)
+	all = append(all, filter.Slice(slices.Concat(p.redirectable(), p.newMountAccess()), p.needsConsent)...)
 	for _, n := range filter.Slice(pending, func(n need) bool { return n.build }) {
 		all = append(all, p.buildAccess(n)...)
 	}

@@ -95,7 +95,7 @@ func (p *accessPlan) hostPathAccess(m hostMount) []access {
 		a.harmless = false
 		a.text += ", through a symbolic link"
 	}
-	if a.harmless && project.IsHidden(m.path) { // the node is root, and follows a link there
+	if p.site.local && project.IsHidden(m.path) { // the node is root, and follows a link there
 		a.harmless = false
 		a.text += ", which you cannot examine for links"
 	}
@@ -127,10 +127,7 @@ func (p *accessPlan) redirections(m hostMount, others []hostMount) []access {
 // ownMounts returns the project's mounts that exist or are going to. All live workloads count, because a failed Up leaves workloads
 // that the record no longer describes.
 func (p *accessPlan) ownMounts() []hostMount {
-	all := slices.Concat(workloadMounts(p.workloads), workloadMounts(p.templates), p.oneOffMounts(), p.podMounts)
-	for _, m := range p.record.Mounts {
-		all = append(all, hostMount{service: m.Service, path: m.HostPath, writable: !m.ReadOnly})
-	}
+	all := slices.Concat(workloadMounts(p.workloads), workloadMounts(p.templates), p.oneOffMounts(), p.podMounts, p.recordedMounts())
 	for _, m := range p.services.full.Mounts {
 		all = append(all, hostMount{service: m.Service, path: m.HostPath, writable: !m.ReadOnly})
 	}
@@ -185,20 +182,38 @@ func (p *accessPlan) redirectable() []access {
 	return all
 }
 
-// betweenProjects returns the new mounts that another project can redirect, or by which a service can redirect a mount of
-// another project. Only the project that comes second is asked.
-func (p *accessPlan) betweenProjects() []access {
+// newMountAccess describes what the new mounts can do beyond the project's present services, and what other projects can do to them.
+// Of two projects, only the second is asked.
+func (p *accessPlan) newMountAccess() []access {
 	var all []access
 	live := workloadMounts(p.workloads)
+	former := p.recordedMounts() // a restore brings them back
 	for _, m := range workloadMounts(p.templates) {
 		if slices.Contains(live, m) {
 			continue
 		}
 		all = append(all, p.redirections(m, p.foreignMounts)...)
-		canRedirect := func(foreign hostMount) bool { return len(p.writersAbove(foreign.path, []hostMount{m})) > 0 }
-		if slices.ContainsFunc(p.foreignMounts, canRedirect) {
-			text := fmt.Sprintf("host path %q, in which it can replace another project's mount by a link to any path of the node", m.path)
+		canRedirect := func(other hostMount) bool { return len(p.writersAbove(other.path, []hostMount{m})) > 0 }
+		add := func(victim string) {
+			text := fmt.Sprintf("host path %q, in which it can replace %s by a link to any path of the node", m.path, victim)
 			all = append(all, access{service: m.service, text: text})
+		}
+		if slices.ContainsFunc(p.foreignMounts, canRedirect) {
+			add("another project's mount")
+		}
+		if slices.ContainsFunc(former, canRedirect) {
+			add("a former mount")
+		}
+	}
+	return all
+}
+
+// recordedMounts returns the host paths of the last `up`.
+func (p *accessPlan) recordedMounts() []hostMount {
+	var all []hostMount
+	for _, m := range p.record.Mounts {
+		if m.HostPath != "" {
+			all = append(all, hostMount{service: m.Service, path: m.HostPath, writable: !m.ReadOnly})
 		}
 	}
 	return all

@@ -156,3 +156,23 @@ func TestStoppedProjectCountsUntilDown(t *testing.T) {
 	w.must(first.Down(t.Context(), DownOptions{}))
 	w.up(mounting("b", "./x:/x"), UpOptions{})
 }
+
+// If the new version fails, `up` advises a restore, which starts the former template without a question.
+func TestWriterAboveAFormerMountNeedsConsent(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.up(mounting("app", "./d/x:/x"), UpOptions{})
+	w.must(w.project().Down(t.Context(), DownOptions{}))
+	w.takeLog()
+	w.decline()
+	w.refused(w.tryUp(mounting("app", "./d:/d"), UpOptions{}), declined)
+	w.printed("a former mount")
+}
+
+func TestHiddenPathOutsideTheProjectIsMarked(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.decline()
+	w.refused(w.tryUp(mounting("a", "/"+strings.Repeat("x", 300)+":/x"), UpOptions{}), declined)
+	w.printed("which you cannot examine for links")
+}
