@@ -136,7 +136,7 @@ func (p *imagePlan) obtain(ctx context.Context, name string, mode wherryv1.Image
 func (p *accessPlan) addedLogins() []access {
 	var all []access
 	for _, repository := range slices.Sorted(slices.Values(p.changes.logins.added)) {
-		text := fmt.Sprintf("pulls with your Docker credentials for %s, which all readers of the namespace's Secrets can see", repository)
+		text := fmt.Sprintf("pulls with your Docker credentials for %s, which all readers of the project's Secrets can see", repository)
 		all = append(all, access{service: everyService, text: text})
 	}
 	return all
