@@ -46,3 +46,34 @@ volumes: {data: {}}`,
 	c.Do("compose down; WORD=second compose up -d", "my_db-1  Removed", "web-1  Started")
 	c.Await(rows, "seed\nfirst\nseed\nsecond\n")
 }
+
+// A service replaces another service's directory with a link.
+func TestComposeLinkLeadsNoMountOutOfItsBound(t *testing.T) {
+	t.Parallel()
+	d := &harness.Cluster{T: t, Bed: harness.Shared.Testbed}
+	kubeconfig, err := d.Bed.Kubeconfig()
+	d.Check(err)
+	const asUser = "export KUBECONFIG=$PWD/kubeconfig; " // other tests need a node without a kubeconfig
+	c := fixture.NewComposeDir(d, "n1", "bounds", map[string]string{
+		"kubeconfig":      string(kubeconfig),
+		"data/cache/file": "own\n",
+		"compose.yaml": `
+x-idle: &idle {image: BUSYBOX, restart: always, command: [sh, -c, 'trap exit TERM; sleep 9999 & wait']}
+services:
+	writer: {<<: *idle, volumes: [./data:/data]}
+	reader: {<<: *idle, volumes: [./data/cache:/cache, ./new/dir:/new]}`,
+	})
+	t.Cleanup(func() { harness.CleanUp(t, "", "delete", "namespace", "bounds") })
+	const read = "compose exec reader cat /cache/file"
+	c.Do(asUser+"mkdir ../bounds-disk; echo foreign >../bounds-disk/file; compose up -d; test -d new/dir; "+read, "own")
+	c.Do(asUser + "compose exec writer sh -c 'mv /data/cache /data/old; ln -s /var/tmp/bounds-disk /data/cache'")
+	c.Do(asUser + "compose exec reader sh -c 'kill 1' || true") // the command may end with its container
+	c.Await(asUser+"wherry status -n bounds || true", `leads to "/var/tmp/bounds-disk", not to`)
+	c.Do("rm data/cache; mv data/old data/cache")
+	c.Await(asUser+read, "own")
+
+	t.Log("the user moves the directory to another disk")
+	c.Do(asUser+"rm -r data/cache; ln -s ../../bounds-disk data/cache; compose up -d", `which leads to "/var/tmp/bounds-disk"`)
+	c.Await(asUser+read, "foreign")
+	c.Do(asUser + "compose down")
+}

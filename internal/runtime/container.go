@@ -155,6 +155,8 @@ type Mount struct {
 	// Shifted means that the files of a bind mount have the host's IDs of the sandbox's users. Other bind mounts are
 	// id-mapped in a sandbox with a user namespace.
 	Shifted bool `json:"shifted,omitempty"`
+	// NoLinks makes the container fail to start if Source, of a bind mount, has a symbolic link.
+	NoLinks bool `json:"noLinks,omitempty"`
 	// Layers, topmost first, are for MountImage. SubPath selects a directory or file within the image or within Source.
 	Layers  []string `json:"layers,omitempty"`
 	SubPath string   `json:"subPath,omitempty"`

@@ -55,6 +55,8 @@ type Empty struct {
 // another type is an error.
 type Host struct {
 	Path, Type string
+	// Bound is optional. No directory is created outside it, and the caller must mount the path by OpenWithin.
+	Bound string
 }
 
 // Options configure a Store.
@@ -369,9 +371,12 @@ func (h Host) check() error {
 	if !filepath.IsAbs(h.Path) {
 		return fmt.Errorf("hostPath %q is not absolute", h.Path)
 	}
+	if h.Bound != "" && !beneath.Within(beneath.Resolve(h.Path), h.Bound) {
+		return nil // only the containers that mount the path fail, and their statuses say why
+	}
 	switch h.Type {
 	case "DirectoryOrCreate":
-		if err := os.MkdirAll(h.Path, 0o755); err != nil {
+		if err := h.mkdirAll(); err != nil {
 			return err
 		}
 	case "FileOrCreate":
@@ -386,7 +391,7 @@ func (h Host) check() error {
 	st, err := os.Stat(h.Path)
 	if err != nil {
 		if h.Type == "" && errors.Is(err, os.ErrNotExist) {
-			return os.MkdirAll(h.Path, 0o755)
+			return h.mkdirAll()
 		}
 		return err
 	}

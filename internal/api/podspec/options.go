@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"path"
 	"slices"
 	"strings"
 
@@ -152,9 +151,7 @@ func (o Options) check(s *corev1.PodSpec) error {
 func (d Device) Target() string { return cmp.Or(d.Path, d.HostPath) }
 
 func (d Device) check(s *corev1.PodSpec) error {
-	clean := func(p string) bool {
-		return path.IsAbs(p) && p == path.Clean(p) && p != "/" && !strings.Contains(p, "\x00")
-	}
+	clean := func(p string) bool { return isCleanPath(p) && p != "/" }
 	switch {
 	case !clean(d.HostPath) || !strings.HasPrefix(d.HostPath, "/dev/"):
 		return fmt.Errorf("hostPath: %q must be a path below /dev without .. or a final slash, such as /dev/ttyUSB0", d.HostPath)
@@ -182,10 +179,10 @@ func (u Ulimit) check(name string) error {
 	return nil
 }
 
-// ValidateOptionsUpdate keeps the annotations ContainerOptions and BackupDirectories of a pod as it was created. They are a part of
-// the spec in all but their place, and Pod Security checks neither updates of annotations, nor the status, nor a binding.
+// ValidateOptionsUpdate keeps the annotations ContainerOptions, HostPathBounds and BackupDirectories of a pod as it was created. They are
+// a part of the spec in all but their place, and Pod Security checks neither updates of annotations, nor the status, nor a binding.
 func ValidateOptionsUpdate(is, was map[string]string) (errs field.ErrorList) {
-	for _, key := range []string{ContainerOptions, BackupDirectories} {
+	for _, key := range []string{ContainerOptions, HostPathBounds, BackupDirectories} {
 		now, has := is[key]
 		if before, had := was[key]; now != before || has != had {
 			errs = append(errs, field.Forbidden(field.NewPath("metadata", "annotations").Key(key),

@@ -31,6 +31,10 @@ func ValidateAnnotations(all map[string]string, s *corev1.PodSpec, path *field.P
 			if _, err := OptionsOf(all, s); err != nil {
 				errs.invalid(path.Key(key), field.OmitValueType{}, "%v", err)
 			}
+		case key == HostPathBounds:
+			if _, err := BoundsOf(all, s); err != nil {
+				errs.invalid(path.Key(key), field.OmitValueType{}, "%v", err)
+			}
 		case key == BackupDirectories:
 			checkDirectories(errs, value, s, path.Key(key))
 		case key == CopyImageFiles:

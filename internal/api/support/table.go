@@ -101,6 +101,8 @@ var table = []row{
 	{Works, "Service", "metadata[wherry.dev/dns-aliases]", "[Further names](network.md#aliases) within the namespace."},
 	{Works, pods, "metadata[wherry.dev/copy-image-files]",
 		"[Fills an empty volume](storage.md#starting-with-the-images-files) from the image. Every level of Pod Security allows it."},
+	{Works, pods, "metadata[wherry.dev/host-path-bounds]",
+		"Limits [where symbolic links may lead](compose.md#symbolic-links-in-host-paths) a hostPath volume."},
 	{Works, pods, "metadata[wherry.dev/backup-directories]",
 		"[Backs up hostPath volumes](../guides/backup.md#back-up-host-directories) in place."},
 	{Works, "PersistentVolumeClaim", "metadata[wherry.dev/grow]",

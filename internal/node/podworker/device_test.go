@@ -207,7 +207,7 @@ func TestDevices(t *testing.T) {
 		}
 		if got, want := fmt.Sprintf("%v %+v %+v", cfg.Env, cfg.Mounts, cfg.Devices), "[MINE=yes DEVICE=7] "+
 			"[{Source:/opt/driver Target:/driver Type: ReadOnly:true RecursiveReadOnly:false Propagation: Options:[] "+
-			"Shifted:false Layers:[] SubPath:}] "+
+			"Shifted:false NoLinks:false Layers:[] SubPath:}] "+
 			"[{Source:/dev/null Target:/dev/dongle Access:rw}]"; got != want {
 			t.Errorf("the container has\n%s, want\n%s", got, want)
 		}

@@ -60,7 +60,15 @@ func (b configBuilder) mount(
 				return nil, err
 			}
 		}
+		bound, err := boundOf(p.pod, vm.Name)
+		if err != nil {
+			return nil, err
+		}
 		switch {
+		case bound != "":
+			if source, err = b.volumes.confine(p.pod, source, bound, sub); err != nil {
+				return nil, err
+			}
 		case sub == "":
 		case readOnly(p.pod, vm.Name):
 			source, err = b.volumes.store.SubPath(ctx, p.uid(), fmt.Sprintf("%s-%d", spec.Name, i), source, sub)
@@ -77,6 +85,7 @@ func (b configBuilder) mount(
 		m := runtime.Mount{
 			Source:            source,
 			SubPath:           sub,
+			NoLinks:           bound != "",
 			Target:            absolute(vm.MountPath),
 			ReadOnly:          vm.ReadOnly || readOnly(p.pod, vm.Name) || claimReadOnly(p.pod, vm.Name),
 			RecursiveReadOnly: recursive(&vm),

@@ -133,8 +133,9 @@ func (t volumeTranslator) volume(ctx context.Context, v *corev1.Volume) (volumes
 		}
 		out.Empty.PageSize, err = pageSize(&t.pod.Spec, v.EmptyDir.Medium)
 	case v.HostPath != nil:
-		err = t.checkDirectories(v.HostPath.Path)
 		out.Host = &volumes.Host{Path: v.HostPath.Path}
+		out.Host.Bound, err = boundOf(t.pod, v.Name)
+		err = errors.Join(t.checkDirectories(v.HostPath.Path), err)
 		if v.HostPath.Type != nil {
 			out.Host.Type = string(*v.HostPath.Type)
 		}

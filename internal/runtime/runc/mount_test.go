@@ -268,3 +268,31 @@ func TestLinksDoNotMultiplyPodrunsMemory(t *testing.T) {
 		t.Errorf("a mount behind %d links made podrun take %d MiB, want at most 200", links, kib>>10)
 	}
 }
+
+// noded has resolved the source, but a container can put a link there before podrun mounts it.
+func TestSourceWithoutLinks(t *testing.T) {
+	p := newPod(t, runtime.SandboxConfig{})
+	dir := t.TempDir()
+	must(t, os.MkdirAll(filepath.Join(dir, "real", "sub"), 0o755))
+	must(t, os.WriteFile(filepath.Join(dir, "real", "file"), []byte("text\n"), 0o644))
+	must(t, os.Symlink("real", filepath.Join(dir, "link")))
+	for _, propagation := range []runtime.Propagation{runtime.PropagationPrivate, runtime.PropagationFromHost, runtime.PropagationBoth} {
+		mounting := func(name string) func(*runtime.ContainerConfig) {
+			return func(c *runtime.ContainerConfig) {
+				c.Mounts = []runtime.Mount{{Source: filepath.Join(dir, name), Target: "/v", NoLinks: true, Propagation: propagation}}
+			}
+		}
+		for name, file := range map[string]string{"real": "/v/file", "real/file": "/v"} {
+			if got, _ := p.run(mounting(name), "read", file); got != "text" {
+				t.Errorf("%s with the propagation %q: %q, want text", name, propagation, got)
+			}
+		}
+		for _, name := range []string{"link", "link/sub"} {
+			cfg := ctr(t, "refused", "id")
+			mounting(name)(&cfg)
+			if _, err := p.r.StartContainer(t.Context(), "p", cfg); !strings.Contains(fmt.Sprint(err), unix.ELOOP.Error()) {
+				t.Errorf("%s with the propagation %q: %v, want a refusal of the link", name, propagation, err)
+			}
+		}
+	}
+}

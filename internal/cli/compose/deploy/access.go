@@ -41,11 +41,7 @@ type accessPlan struct {
 	changes  *objectPlan
 	data     *dataPlan
 
-	// foreignMounts has the mounts of the other projects on the node, and podMounts those of this project's pods and workloads.
-	foreignMounts, podMounts []hostMount
-	// templates has the workloads that get new pods.
-	templates []*workload
-	shown     []access
+	shown []access
 }
 
 // showAccess prints the host paths and privileges of new pods, the local files that the cluster gets, and what the builds
@@ -132,7 +128,6 @@ func (p *accessPlan) allAccess(pending []need) ([]access, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.templates = templates
 	all := slices.Concat(p.settings(), p.imports(), p.inheritedData(), p.addedLogins())
 	for _, f := range p.services.result.Foreign {
 		all = append(all, access{service: f.Service, text: f.Text})
@@ -140,10 +135,9 @@ func (p *accessPlan) allAccess(pending []need) ([]access, error) {
 	for _, w := range templates {
 		all = slices.Concat(all, p.accessOf(w), p.filesSent(w))
 	}
-	for _, w := range p.changes.wanted { // a symbolic link can appear while the template stays the same
+	for _, w := range p.changes.wanted { // another user may have started the workload, and a link without a bound may have changed
 		all = append(all, filter.Slice(p.accessOf(w), p.needsConsent)...)
 	}
-	all = append(all, filter.Slice(slices.Concat(p.redirectable(), p.newMountAccess()), p.needsConsent)...)
 	for _, n := range filter.Slice(pending, func(n need) bool { return n.build }) {
 		all = append(all, p.buildAccess(n)...)
 	}
@@ -187,9 +181,7 @@ func (p *accessPlan) accessOf(w *workload) []access {
 			}
 		}
 	}
-	for _, m := range hostMounts(spec, w.Services) {
-		all = append(all, p.hostPathAccess(m)...)
-	}
+	all = append(all, p.hostPathAccess(w)...)
 	for _, network := range projects.SharedNetworks(w.template.Labels) {
 		all = append(all, access{service: w.Services[0].Name, text: "the services of other projects in the network " + network})
 	}

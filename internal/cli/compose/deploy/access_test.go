@@ -39,12 +39,8 @@ func TestHostileFileNeedsConsent(t *testing.T) {
 		link             [2]string
 		want             []string
 	}{
-		{name: "a link that ends in the project", keys: "volumes: [./data:/d]", link: [2]string{"data", "."},
-			want: []string{"through a symbolic link"}},
 		{name: "a link without a target", keys: "volumes: [./data/x:/d]", link: [2]string{"data", "/not/yet"},
-			want: []string{"through a link to an unknown place"}},
-		{name: "a path that a service can replace", keys: "volumes: [./x:/x]}, b: {image: app, volumes: ['.:/p']",
-			want: []string{"which service b can replace by a link"}},
+			want: []string{`which leads to "/not/yet/x"`}},
 		{name: "env_file", keys: "env_file: OTHER/.env", want: []string{`a: the variables in "OTHER/.env"`}},
 		{name: "a parent of a link", keys: "env_file: HOME/l/../.env", link: [2]string{"l", "OTHER/sub"},
 			want: []string{`which leads to "OTHER/.env"`}},
@@ -202,25 +198,6 @@ func TestProjectWithoutARecordNeedsConsent(t *testing.T) {
 	}
 }
 
-func TestWriterAboveAnotherNameOfAPathNeedsConsent(t *testing.T) {
-	t.Parallel()
-	for name, services := range map[string]string{
-		"the path's real name":   "{setup: {image: app, volumes: [./d:/d]}, app: {image: app, volumes: [TARGET/d/x:/x]}}",
-		"the writer's real name": "{setup: {image: app, volumes: [TARGET/d:/d]}, app: {image: app, volumes: [./d/x:/x]}}",
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			w := newFixture(t)
-			w.decline()
-			target := t.TempDir()
-			w.link("entrance", target)
-			w.dir = filepath.Join(w.dir, "entrance")
-			w.refused(w.tryUp("services: "+strings.ReplaceAll(services, "TARGET", target), UpOptions{}), "the answer was not yes")
-			w.printed("which service setup can replace")
-		})
-	}
-}
-
 func TestForeignDockerVolumeNeedsConsent(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"vault_data", "shop_/../vault_data", "shop_old_data", "shop_data/x", "shop_data"} {
@@ -371,73 +348,4 @@ func TestPullGetsNoGrantsOfAnotherDirectory(t *testing.T) {
 	w.takeLog()
 	w.dir = t.TempDir()
 	w.refused(w.project().Pull(t.Context(), w.load(file), PullOptions{}), "the answer was not yes")
-}
-
-func TestWriterAboveARetainedServiceNeedsConsent(t *testing.T) {
-	t.Parallel()
-	const app = "app: {image: app, restart: always, volumes: [./d/x:/x]}"
-	const setup = "setup: {image: app, volumes: [./d:/d]}"
-	w := newFixture(t)
-	w.decline()
-	w.up("services: {"+app+"}", UpOptions{})
-	o := RunOptions{Service: "setup"}
-	o.Origin.Directory = w.dir
-	_, _, err := w.project().planRun(t.Context(), w.load("services: {"+app+", "+setup+"}"), o)
-	w.refused(err, "the answer was not yes")
-	w.printed("which service setup can replace")
-
-	const withOrphan = "services: {" + setup + "}"
-	w.refused(w.tryUp(withOrphan, UpOptions{}), "the answer was not yes")
-	w.up(withOrphan, UpOptions{Yes: true})
-	w.up(withOrphan, UpOptions{}) // the consent is recorded
-}
-
-// afterSetup is the key by which a service is replaced only if the service setup succeeds.
-const afterSetup = "depends_on: {setup: {condition: service_completed_successfully}}"
-
-func TestWriterAboveAServiceThatAwaitsItsSuccessorNeedsConsent(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	w.exits["setup"] = 0
-	w.decline()
-	w.up("services: {app: {image: app, restart: always, volumes: [./d/x:/x]}}", UpOptions{})
-
-	const next = "services: {setup: {image: app, volumes: [./d:/d]}, app: {image: app, restart: always, " + afterSetup + "}}"
-	w.refused(w.tryUp(next, UpOptions{}), "the answer was not yes")
-	w.printed("which service setup can replace")
-}
-
-func TestWriterThatAFailedUpHasLeftCounts(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	w.exits["setup"] = 1
-	w.decline()
-	w.up("services: {app: {image: app, restart: always, volumes: [./d:/d]}}", UpOptions{})
-
-	const services = "setup: {image: app}, app: {image: app, restart: always, " + afterSetup + "}"
-	if err := w.tryUp("services: {"+services+"}", UpOptions{}); err == nil || !strings.Contains(err.Error(), "dependency failed") {
-		t.Fatalf("the second up returned %v, want a failed dependency", err)
-	}
-	const withVictim = "services: {" + services + ", victim: {image: app, volumes: [./d/x:/x]}}"
-	w.refused(w.tryUp(withVictim, UpOptions{}), "the answer was not yes")
-	w.printed("which service app can replace")
-}
-
-func TestMountsOfOneOffPodsCount(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct{ name, run, up, want string }{
-		{"as the writer", "/d", "./d/x", "which service tool can replace"},
-		{"as the victim", "/d/x", "./d", "which service db can replace"},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			w := newFixture(t)
-			w.decline()
-			o := RunOptions{Service: "tool", Volumes: []string{w.dir + c.run + ":/v"}}
-			_, err := w.project().Run(t.Context(), w.load("services: {tool: {image: app}}"), o)
-			w.must(err)
-			w.refused(w.tryUp(database(c.up+":/v"), UpOptions{}), "the answer was not yes")
-			w.printed(c.want)
-		})
-	}
 }

@@ -1,10 +1,14 @@
 package deploy
 
 import (
+	"context"
 	"encoding/base64"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 const declined = "the answer was not yes"
@@ -12,24 +16,6 @@ const declined = "the answer was not yes"
 // mounting returns a file with one service.
 func mounting(service string, volumes ...string) string {
 	return "services: {" + service + ": {image: app, restart: always, volumes: [" + strings.Join(volumes, ", ") + "]}}"
-}
-
-func (w *fixture) rename(name string) {
-	w.Name = name
-	w.Namespace = name
-}
-
-// A file chooses its project's name and, by COMPOSE_FILE in .env, its directory.
-func TestWritersOfOtherProjectsCount(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	w.decline()
-	w.write("sub/x/keep", "")
-	w.up("services: {a: {image: app, restart: always, volumes: ['.:/p']}}", UpOptions{})
-	w.dir = filepath.Join(w.dir, "sub")
-	w.rename("blog")
-	w.refused(w.tryUp("services: {b: {image: app, restart: always, volumes: ['./x:/x']}}", UpOptions{}), declined)
-	w.printed("service a of project shop can replace")
 }
 
 // JSON turns the invalid byte into U+FFFD, so the node would mount a parent of the second path.
@@ -43,72 +29,6 @@ func TestHostPathMustBeUTF8(t *testing.T) {
 	w.refused(w.tryUp(file, UpOptions{}), "is not valid UTF-8")
 }
 
-// The node is root, and sees the links that this user cannot. The tests may be root too, so the obstacle is a long name.
-func TestPathThatCannotBeExaminedNeedsConsent(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	w.decline()
-	file := "services: {a: {image: app, volumes: ['./" + strings.Repeat("x", 300) + ":/x']}}"
-	w.refused(w.tryUp(file, UpOptions{}), declined)
-	w.printed("which you cannot examine for links")
-}
-
-func TestWriterAboveAnotherProjectNeedsConsent(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	w.decline()
-	w.up(mounting("b", "./d/x:/x"), UpOptions{})
-	w.rename("blog")
-	w.refused(w.tryUp(mounting("a", "./d:/d"), UpOptions{}), declined)
-	w.printed("another project's mount")
-}
-
-// The record describes the failed `up`, while the former pod keeps running.
-func TestRunningWriterOfAnotherProjectCounts(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	w.exits["setup"] = 1
-	w.decline()
-	w.up(mounting("app", "./d:/d"), UpOptions{})
-	if w.tryUp("services: {setup: {image: app}, app: {image: app, restart: always, "+afterSetup+"}}", UpOptions{}) == nil {
-		t.Fatal("up has succeeded, although setup fails")
-	}
-	w.takeLog()
-	w.rename("blog")
-	w.refused(w.tryUp(mounting("b", "./d/x:/x"), UpOptions{}), declined)
-}
-
-func TestEachWriterIsNamed(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	w.up(mounting("browser", ".:/srv"), UpOptions{})
-	w.dir = filepath.Join(w.dir, "blog")
-	w.rename("blog")
-	w.decline()
-	w.refused(w.tryUp(mounting("web", "./d:/d", "./d/x:/x"), UpOptions{}), declined)
-	w.printed("service browser of project shop can replace", "service web can replace")
-}
-
-// A repository can supply the links by which the user enters its directory.
-func TestLinksInTheNameOfTheProjectsDirectory(t *testing.T) {
-	for _, c := range []struct{ name, target, want string }{
-		{"through a mount", "real/d/hop", "which service a can replace"},
-		{"through the working directory", "/proc/self/cwd", "through a link to an unknown place"},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			w := newFixture(t)
-			w.write("real/d/keep", "")
-			w.link("real/d/hop", "..")
-			w.link("deploy", c.target)
-			t.Chdir(w.dir)
-			w.dir = filepath.Join(w.dir, "deploy")
-			w.decline()
-			w.refused(w.tryUp(mounting("a", "./d:/d", "./etc:/x"), UpOptions{}), declined)
-			w.printed(c.want)
-		})
-	}
-}
-
 func TestWritableMountsBelowAReadOnlyPathNeedConsent(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -118,61 +38,123 @@ func TestWritableMountsBelowAReadOnlyPathNeedConsent(t *testing.T) {
 		mounting("a", "{type: bind, source: /mnt, target: /m, read_only: true, bind: {recursive: writable}}"),
 		mounting("a", "'/mnt:/m:ro,rslave'"),
 		mounting("a", "'disk:/m:ro'") + "\nvolumes: {disk: {driver_opts: {type: none, o: 'bind,ro', device: /mnt}}}",
-		mounting("a", "'.:/p:ro,rslave'", "./data/x:/x"),
 	} {
 		w.refused(w.tryUp(file, UpOptions{}), declined)
 		w.printed("read-only except for the mounts below it")
 	}
 }
 
-func TestConsentToALinkOfProcNamesNoProcess(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	w.up(mounting("a", "'/proc/mounts:/mounts:ro'"), UpOptions{})
-	w.printed(`host path "/proc/mounts", through a link to an unknown place`)
+// bound returns the bound of a host path in the only workload.
+func (w *fixture) bound(path string) string {
+	w.t.Helper()
+	s, err := w.project().store.read(w.t.Context())
+	w.must(err)
+	if len(s.workloads) != 1 {
+		w.t.Fatalf("the project has %d workloads, want 1", len(s.workloads))
+	}
+	return boundsOf(s.workloads[0])[path]
 }
 
-func TestOnlyTheSecondProjectIsAsked(t *testing.T) {
+func TestBoundsOfLocalPaths(t *testing.T) {
+	t.Parallel()
+	long := strings.Repeat("x", 300) // the tests may be root, so this is the obstacle that hides a path
+	const unbounded = "any path of the node"
+	for _, c := range []struct{ name, path, link, bound, question string }{
+		{name: "a missing path", path: "HOME/d/x", bound: "HOME/d/x"},
+		{name: "a path that cannot be examined", path: "HOME/" + long, bound: "HOME/" + long},
+		{name: "a link in the project", path: "HOME/l/x", link: "sub", bound: "HOME"},
+		{name: "a link to a file in the project", path: "HOME/l", link: "compose.yaml", bound: "HOME"},
+		{name: "a link to a directory", path: "HOME/l/x", link: "OTHER", bound: "OTHER/x", question: `which leads to "OTHER/x", read-only`},
+		{name: "a link to a missing disk", path: "HOME/l", link: "OTHER/a/b", bound: "OTHER/a/b", question: `which leads to "OTHER/a/b"`},
+		{name: "a link to a certificate", path: "HOME/l", link: "OTHER/cert1.pem", question: `"OTHER/cert1.pem", and ` + unbounded},
+		{name: "a loop", path: "HOME/l", link: "l", bound: "HOME"},
+		{name: "a path outside", path: "OTHER/x", bound: "OTHER/x", question: `host path "OTHER/x", read-only`},
+		{name: "a link of the kernel", path: "/proc/mounts", question: `"/proc/mounts", and ` + unbounded},
+		{name: "a hidden path of the system", path: "/etc/" + long, question: unbounded},
+		{name: "the time zone", path: "/etc/localtime"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			w := newFixture(t)
+			other := w.write(filepath.Join(t.TempDir(), "cert1.pem"), "")
+			place := strings.NewReplacer("HOME", w.dir, "OTHER", other).Replace
+			if c.link != "" {
+				w.link("l", place(c.link))
+			}
+			file := mounting("a", "'"+place(c.path)+":/x:ro'")
+			w.decline()
+			if c.question != "" {
+				w.refused(w.tryUp(file, UpOptions{}), declined)
+				w.printed(place(c.question))
+			}
+			w.up(file, UpOptions{Yes: c.question != ""})
+			if got := w.bound(place(c.path)); got != place(c.bound) {
+				t.Errorf("the bound is %q, want %q", got, place(c.bound))
+			}
+		})
+	}
+}
+
+func TestBoundsOfRemotePaths(t *testing.T) {
+	t.Parallel()
+	for path, want := range map[string]string{"/srv/a/x": "/srv/a/x", "/sys": "/sys", "/lib/modules": noBound, "/var/run/dbus": noBound} {
+		w := newFixture(t)
+		w.Host = HostID{"laptop", "laptop"}
+		w.up(mounting("a", "'"+path+":/x:ro'"), UpOptions{Node: "n1"})
+		if got := w.bound(path); got != want {
+			t.Errorf("the bound of %s is %q, want %q", path, got, want)
+		}
+	}
+}
+
+func TestRemoteUpKeepsTheBoundThatTheNodeHasFound(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
-	w.up(mounting("b", "./d/x:/x"), UpOptions{})
-	w.rename("blog")
+	path := filepath.Join(t.TempDir(), "media")
+	disk := t.TempDir()
+	w.must(os.Symlink(disk, path))
+	file := mounting("a", "'"+path+":/x:ro'")
+	w.up(file, UpOptions{})
+	w.Host = HostID{"laptop", "laptop"}
+	w.decline()
+	w.up(file, UpOptions{})
+	if got := w.bound(path); got != disk {
+		t.Errorf("the bound is %q, want %q", got, disk)
+	}
+}
+
+func TestNestedMountsNeedNoConsent(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.decline()
+	w.up("services: {a: {image: app, volumes: [./d/x:/x]}, b: {image: app, volumes: ['.:/p']}}", UpOptions{})
+}
+
+// A running service can make a link at any time.
+func TestLinkAfterTheAnswerChangesNoBound(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.Ask = func(context.Context, string) (string, error) {
+		w.link("x", "/")
+		return "y", nil
+	}
+	pod, err := w.project().Run(t.Context(), w.load(mounting("a", "./x:/x", "/mnt:/mnt")), RunOptions{Service: "a"})
+	w.must(err)
+	bounds, err := podspec.BoundsOf(pod.Annotations, &pod.Spec)
+	if path := filepath.Join(w.dir, "x"); err != nil || bounds[path] != path {
+		t.Errorf("the bounds are %v, %v; want %s to be its own bound", bounds, err, path)
+	}
+}
+
+func TestProjectThatIsEnteredThroughALink(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	target := t.TempDir()
+	w.link("entrance", target)
+	w.dir = filepath.Join(w.dir, "entrance")
+	w.decline()
 	w.up(mounting("a", "./d:/d"), UpOptions{})
-	w.rename("shop")
-	w.decline()
-	w.up(mounting("b", "./d/x:/x"), UpOptions{})
-}
-
-func TestStoppedProjectCountsUntilDown(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	w.up(mounting("a", "'.:/p:ro,rslave'"), UpOptions{})
-	first := w.project()
-	w.must(first.Stop(t.Context(), nil, nil))
-	w.takeLog()
-	w.rename("blog")
-	w.decline()
-	w.refused(w.tryUp(mounting("b", "./x:/x"), UpOptions{}), declined)
-	w.must(first.Down(t.Context(), DownOptions{}))
-	w.up(mounting("b", "./x:/x"), UpOptions{})
-}
-
-// If the new version fails, `up` advises a restore, which starts the former template without a question.
-func TestWriterAboveAFormerMountNeedsConsent(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	w.up(mounting("app", "./d/x:/x"), UpOptions{})
-	w.must(w.project().Down(t.Context(), DownOptions{}))
-	w.takeLog()
-	w.decline()
-	w.refused(w.tryUp(mounting("app", "./d:/d"), UpOptions{}), declined)
-	w.printed("a former mount")
-}
-
-func TestHiddenPathOutsideTheProjectIsMarked(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	w.decline()
-	w.refused(w.tryUp(mounting("a", "/"+strings.Repeat("x", 300)+":/x"), UpOptions{}), declined)
-	w.printed("which you cannot examine for links")
+	if got, want := w.bound(filepath.Join(w.dir, "d")), filepath.Join(target, "d"); got != want {
+		t.Errorf("the bound is %q, want %q", got, want)
+	}
 }

@@ -27,6 +27,7 @@ type objectPlan struct {
 	found    *findings
 	services *servicePlan
 	logins   *logins
+	bounds   *boundPlan
 
 	// creation is the value of projects.CreationAnnotation for the containers that this plan creates.
 	creation string
@@ -144,6 +145,9 @@ func (p *objectPlan) workloadOf(t translate.Workload) (*workload, error) {
 	}
 	if p.needsLogin(t) {
 		template.Spec.ImagePullSecrets = append(template.Spec.ImagePullSecrets, corev1.LocalObjectReference{Name: loginsSecret})
+	}
+	if err := p.bounds.annotate(template); err != nil {
+		return nil, err
 	}
 	live, _ := find(p.workloads, t.Services[0].Name)
 	keepDigests(template, live)

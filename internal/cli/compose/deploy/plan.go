@@ -71,7 +71,8 @@ func connectParts(r *request, site *sitePlan) *plan {
 	p.services = &servicePlan{request: r, site: site, salt: rand.Text()}
 	p.images = &imagePlan{request: r, site: site, services: p.services, logins: logins, present: map[string]translate.Image{}}
 	p.backups = &backupPlan{request: r, found: p.found, site: site, services: p.services, paths: map[string]coverage{}}
-	p.changes = &objectPlan{request: r, found: p.found, services: p.services, logins: logins, creation: rand.Text()}
+	bounds := &boundPlan{request: r, site: site, bounds: map[string]string{}}
+	p.changes = &objectPlan{request: r, found: p.found, services: p.services, logins: logins, bounds: bounds, creation: rand.Text()}
 	p.data = &dataPlan{request: r, found: p.found, site: site, services: p.services, backups: p.backups, changes: p.changes}
 	ports := &portCheck{request: r, found: p.found, site: site, services: p.services, changes: p.changes}
 	p.preflight = &preflight{request: r, found: p.found, services: p.services, changes: p.changes, data: p.data, ports: ports}

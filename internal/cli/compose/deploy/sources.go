@@ -27,7 +27,7 @@ func (p *accessPlan) localAccess(service, what, path string, at project.Location
 	case at.Unknown:
 		a.text += ", through a link to an unknown place"
 	default:
-		a.harmless = project.Within(at.Resolved, project.FollowLinks(p.file.Home))
+		a.harmless = project.Within(at.Resolved, p.file.ResolvedHome)
 	}
 	return a
 }

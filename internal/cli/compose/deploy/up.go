@@ -123,9 +123,6 @@ func (p *Project) Up(ctx context.Context, file *project.Project, o UpOptions) ([
 
 // complete gets the images, checks everything, and shows the user what is about to happen.
 func (p *plan) complete(ctx context.Context) error {
-	if err := p.access.readOtherMounts(ctx); err != nil {
-		return err
-	}
 	if err := p.askFirst(ctx); err != nil {
 		return err
 	}

@@ -183,11 +183,10 @@ func (w watchedFiles) add(paths ...string) {
 }
 
 // locations returns the paths from which the loader may have got contents. It must follow the loader's last use of the paths.
-func (w watchedFiles) locations(home string) map[string]Location {
-	home = FollowLinks(home)
+func (w watchedFiles) locations(resolvedHome string) map[string]Location {
 	all := map[string]Location{}
 	for path, file := range w {
-		if at := file.finish(home); file.hasContents || at.Changed || at.Unknown {
+		if at := file.finish(resolvedHome); file.hasContents || at.Changed || at.Unknown {
 			all[path] = at
 		}
 	}

@@ -2,10 +2,10 @@ package project
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 )
@@ -57,11 +57,22 @@ func IsHidden(path string) bool {
 // HasLink reports whether a path has a symbolic link. If the path is in the directory home, that directory and its parents do not count.
 func HasLink(path, home string) bool {
 	for ; path != home && path != filepath.Dir(path); path = filepath.Dir(path) {
-		if info, err := os.Lstat(path); err == nil && info.Mode()&fs.ModeSymlink != 0 {
+		if isLink(path) {
 			return true
 		}
 	}
 	return false
+}
+
+// IsLinkToFile reports whether the last name of a path is a symbolic link to something other than a directory.
+func IsLinkToFile(path string) bool {
+	target, err := os.Stat(path)
+	return err == nil && !target.IsDir() && isLink(path)
+}
+
+func isLink(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && info.Mode()&fs.ModeSymlink != 0
 }
 
 // maxLinks is the number of symbolic links that Linux follows in a path.
@@ -97,26 +108,16 @@ func lookUp(path string, visit func(dir, name string) bool) {
 	}
 }
 
-// Hops returns the directory entries that Linux looks up to open a path, each by a name without links. A missing entry counts as a
-// directory, because the node creates missing directories. Whoever can replace a hop can redirect the path.
-func Hops(path string) []string {
-	var hops []string
-	lookUp(path, func(dir, name string) bool {
-		hops = append(hops, filepath.Join(dir, name))
-		return true
+// resolveHome returns the project's directory without symbolic links. It refuses a name with a link that lies in the directory itself,
+// because a service can change that link without the user's consent, and so make any directory count as the project's.
+func resolveHome(home string) (string, error) {
+	resolved := FollowLinks(home)
+	var err error
+	lookUp(home, func(dir, name string) bool {
+		if entry := filepath.Join(dir, name); Within(dir, resolved) && isLink(entry) {
+			err = fmt.Errorf("the project's directory is reached through the symbolic link %q in itself: use the name %q", entry, resolved)
+		}
+		return err == nil
 	})
-	return hops
-}
-
-// LocateMount is Locate for a path that the node resolves later. The node has another /proc/self, and can create a link's target.
-func LocateMount(path string) Location {
-	isLinkOfProc := func(hop string) bool { return Within(hop, "/proc") && HasLink(hop, "") }
-	if slices.ContainsFunc(Hops(path), isLinkOfProc) {
-		return Location{Resolved: path, Unknown: true}
-	}
-	at := Locate(path)
-	if HasLink(at.Resolved, "") { // its target is missing
-		at.Unknown = true
-	}
-	return at
+	return resolved, err
 }

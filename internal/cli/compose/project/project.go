@@ -59,7 +59,8 @@ type Project struct {
 	// with variables, Inputs, and the files of secrets and configs. A file may appear twice.
 	Loaded []string
 	// Home is the directory that the user has chosen. It is WorkingDir, unless COMPOSE_FILE in .env has moved that.
-	Home string
+	// ResolvedHome is Home without symbolic links.
+	Home, ResolvedHome string
 	// SelfNamed means that the files, not the user or the directory, have chosen the name. It may be that of another project.
 	SelfNamed bool
 	// Warnings has the loader's warnings, for example about unset variables.
@@ -106,11 +107,15 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 	if err != nil {
 		return nil, err
 	}
+	resolvedHome, err := resolveHome(home)
+	if err != nil {
+		return nil, err
+	}
 	if loaded, err = resolve(loaded, o.Services); err != nil {
 		return nil, err
 	}
-	inputLocations := in.files.locations(home)
-	envLocations := watchedEnv.locations(home)
+	inputLocations := in.files.locations(resolvedHome)
+	envLocations := watchedEnv.locations(resolvedHome)
 	read := slices.Sorted(maps.Keys(inputLocations))
 	if i := slices.Index(o.Files, "-"); i >= 0 {
 		loaded.ComposeFiles[i] = "-"
@@ -134,6 +139,7 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 		Loaded:         o.loadedFiles(loaded, read, envFiles),
 		Warnings:       said.distinct(),
 		Home:           home,
+		ResolvedHome:   resolvedHome,
 		SelfNamed:      !o.hasChosenName(loaded.Name, home),
 	}, nil
 }

@@ -2,6 +2,7 @@ package project
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -172,5 +173,24 @@ func TestLinkedSubdirectoryDoesNotBecomeHome(t *testing.T) {
 	}
 	if p.Home != dir {
 		t.Errorf("Home is %s, want %s", p.Home, dir)
+	}
+}
+
+// A repository can supply the links by which the user enters its directory, and a service can change those that lie in a mount.
+func TestHomeIsNotReachedThroughItself(t *testing.T) {
+	dir := t.TempDir()
+	entrance := filepath.Join(t.TempDir(), "deploy")
+	err := errors.Join(
+		os.WriteFile(filepath.Join(dir, "compose.yaml"), []byte("services: {a: {image: app}}"), 0o644),
+		os.Mkdir(filepath.Join(dir, "d"), 0o755),
+		os.Symlink("..", filepath.Join(dir, "d", "hop")),
+		os.Symlink(filepath.Join(dir, "d", "hop"), entrance),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = Load(t.Context(), Options{Files: []string{filepath.Join(entrance, "compose.yaml")}})
+	if !strings.Contains(fmt.Sprint(err), fmt.Sprintf("use the name %q", dir)) {
+		t.Errorf("Load returns %v, want a refusal with the directory's real name", err)
 	}
 }

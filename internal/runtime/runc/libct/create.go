@@ -58,6 +58,9 @@ func create(l *shim.Launch) (_ *shim.Launched, err error) {
 	if err := mountImages(l.Dir, cfg.Mounts, users); err != nil {
 		return nil, err
 	}
+	if err := mountWithoutLinks(l.Dir, cfg.Mounts); err != nil {
+		return nil, err
+	}
 	if err := mountSubPaths(l.Dir, cfg.Mounts); err != nil {
 		return nil, err
 	}
@@ -242,9 +245,9 @@ func isolateOnlyRoot(rootfs string, mounts []runtime.Mount) error {
 		if m.Propagation == runtime.PropagationPrivate {
 			continue
 		}
-		tree, err := unix.OpenTree(unix.AT_FDCWD, m.Source, unix.AT_RECURSIVE|unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+		tree, err := cloneSource(m)
 		if err != nil {
-			return startError(fmt.Errorf("mount %s: %w", m.Target, &os.PathError{Op: "open_tree", Path: m.Source, Err: err}))
+			return err
 		}
 		defer unix.Close(tree)
 		clones[i] = tree
@@ -254,6 +257,7 @@ func isolateOnlyRoot(rootfs string, mounts []runtime.Mount) error {
 	}
 	for i, tree := range clones {
 		mounts[i].Source = beneath.Join(filepath.Dir(rootfs), fmt.Sprint("propagated-", i))
+		mounts[i].NoLinks = false
 		if err := attach(tree, mounts[i].Source); err != nil {
 			return fmt.Errorf("mount %s: %w", mounts[i].Target, err)
 		}
