@@ -17,8 +17,8 @@ func TestHostPathBounds(t *testing.T) {
 		}}},
 	}}
 	for text, want := range map[string]string{
-		`{"/srv/data": "/srv"}`:                   "[]",
-		`["/srv"]`:                                "write JSON such as",
+		`{"/srv/data": "/srv"}`: "[]",
+		`["/srv"]`:              "write JSON such as",
 		`{"/srv/data": "/srv", "/srv/data": "/"}`: "duplicate",
 		`{"/srv/dat": "/srv"}`:                    "no hostPath volume",
 		`{"/srv/data": ""}`:                       "must be absolute paths",

@@ -3,6 +3,7 @@ package deploy
 import (
 	"encoding/json"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -55,7 +56,7 @@ func (p *boundPlan) boundOf(path string) string {
 	case isTimeZone(path):
 		bound = noBound
 	case p.site.local:
-		bound = localBound(path, p.file.ResolvedHome, p.file.Home)
+		bound = localBound(path)
 	default:
 		bound = p.remoteBound(path)
 	}
@@ -65,22 +66,44 @@ func (p *boundPlan) boundOf(path string) string {
 
 func isTimeZone(path string) bool { return path == "/etc/localtime" || path == "/etc/timezone" }
 
-// localBound returns the bound of a path of this machine. Links that change by design get a wide bound or none, so that a container
+// localBound returns the bound of a path of this machine. Links that change by design get a wider bound or none, so that a container
 // still starts after the renewal of a certificate.
-func localBound(path, resolvedHome, home string) string {
-	resolved := beneath.Resolve(path)
-	linked := project.HasLink(path, home)
+func localBound(path string) string {
 	switch {
-	case linked && withinAny(path, []string{"/proc", "/sys"}):
-		return noBound
-	case linked && beneath.Within(resolved, resolvedHome):
-		return resolvedHome
-	case project.IsLinkToFile(path):
+	case withinAny(path, []string{"/proc", "/sys"}) && project.HasLink(path, ""):
 		return noBound
 	case beneath.Within(path, "/etc") && project.IsHidden(path): // as in /etc/letsencrypt/live
 		return noBound
+	case project.IsLinkToFile(path):
+		return filepath.Dir(beneath.Resolve(path))
 	default:
-		return resolved
+		return beneath.Resolve(path)
+	}
+}
+
+// isDirect reports whether a path has the bound that it has without links. The links in the name of the project's directory do not count.
+func (p *boundPlan) isDirect(path, bound string) bool {
+	if rest, inHome := project.Below(path, p.file.Home); inHome && p.site.local {
+		return bound == filepath.Join(p.file.ResolvedHome, rest)
+	}
+	return bound == path
+}
+
+// checkUnattended refuses a new link in a host path if no user can be asked. A service may have made the link, and a timer may run `up`.
+func (p *boundPlan) checkUnattended(mounts []mount, found *findings) {
+	if p.Ask != nil || p.options.Yes || !p.site.local {
+		return
+	}
+	for _, m := range mounts {
+		if m.HostPath == "" {
+			continue
+		}
+		bound := p.boundOf(m.HostPath)
+		hadAnother := func(old mount) bool { return old.source() == m.source() && old.Bound != noBound && old.Bound != bound }
+		if slices.ContainsFunc(p.record.Mounts, hadAnother) && !p.isDirect(m.HostPath, bound) {
+			found.refuse("a new symbolic link leads the host path %q to %q: remove the link, or, if you have made it, add --yes",
+				m.HostPath, beneath.Resolve(m.HostPath))
+		}
 	}
 }
 
@@ -129,15 +152,11 @@ func (p *accessPlan) mountAccess(path, bound string, m corev1.VolumeMount) acces
 	case isTimeZone(path):
 		a.harmless = m.ReadOnly
 	case bound == noBound:
-		a.text += p.presentTarget(path) + ", and any path of the node to which someone points its symbolic links"
-	case bound == path:
-	case p.site.local && bound == p.file.ResolvedHome:
-		a.text += fmt.Sprintf(", which leads to a place in %q", bound)
+		a.text += ", and any path of the node to which someone points its symbolic links"
+	case p.changes.bounds.isDirect(path, bound):
+		a.harmless = p.site.local && beneath.Within(bound, p.file.ResolvedHome)
 	default:
-		a.text += fmt.Sprintf(", which leads to %q", bound)
-	}
-	if p.site.local && bound != noBound && beneath.Within(bound, p.file.ResolvedHome) {
-		a.harmless = true
+		a.text += fmt.Sprintf(", which a symbolic link can lead to all of %q", bound)
 	}
 	switch {
 	case !m.ReadOnly:
@@ -148,16 +167,4 @@ func (p *accessPlan) mountAccess(path, bound string, m corev1.VolumeMount) acces
 		a.text += ", read-only"
 	}
 	return a
-}
-
-// presentTarget says where a path without a bound leads now, if that is known. The targets in /proc differ for each process.
-func (p *accessPlan) presentTarget(path string) string {
-	if !p.site.local {
-		return ""
-	}
-	resolved := beneath.Resolve(path)
-	if resolved == path || beneath.Within(path, "/proc") || beneath.Within(resolved, "/proc") {
-		return ""
-	}
-	return fmt.Sprintf(", which leads to %q", resolved)
 }

@@ -62,12 +62,12 @@ func TestBoundsOfLocalPaths(t *testing.T) {
 	for _, c := range []struct{ name, path, link, bound, question string }{
 		{name: "a missing path", path: "HOME/d/x", bound: "HOME/d/x"},
 		{name: "a path that cannot be examined", path: "HOME/" + long, bound: "HOME/" + long},
-		{name: "a link in the project", path: "HOME/l/x", link: "sub", bound: "HOME"},
-		{name: "a link to a file in the project", path: "HOME/l", link: "compose.yaml", bound: "HOME"},
-		{name: "a link to a directory", path: "HOME/l/x", link: "OTHER", bound: "OTHER/x", question: `which leads to "OTHER/x", read-only`},
-		{name: "a link to a missing disk", path: "HOME/l", link: "OTHER/a/b", bound: "OTHER/a/b", question: `which leads to "OTHER/a/b"`},
-		{name: "a link to a certificate", path: "HOME/l", link: "OTHER/cert1.pem", question: `"OTHER/cert1.pem", and ` + unbounded},
-		{name: "a loop", path: "HOME/l", link: "l", bound: "HOME"},
+		{name: "a link to the project", path: "HOME/l", link: ".", bound: "HOME", question: `can lead to all of "HOME", read-only`},
+		{name: "a link in the project", path: "HOME/l/x", link: "sub", bound: "HOME/sub/x", question: `all of "HOME/sub/x"`},
+		{name: "a link to a directory", path: "HOME/l/x", link: "OTHER", bound: "OTHER/x", question: `all of "OTHER/x"`},
+		{name: "a link to a missing disk", path: "HOME/l", link: "OTHER/a/b", bound: "OTHER/a/b", question: `all of "OTHER/a/b"`},
+		{name: "a link to a certificate", path: "HOME/l", link: "OTHER/cert1.pem", bound: "OTHER", question: `all of "OTHER"`},
+		{name: "a loop", path: "HOME/l", link: "l", bound: "HOME/l"},
 		{name: "a path outside", path: "OTHER/x", bound: "OTHER/x", question: `host path "OTHER/x", read-only`},
 		{name: "a link of the kernel", path: "/proc/mounts", question: `"/proc/mounts", and ` + unbounded},
 		{name: "a hidden path of the system", path: "/etc/" + long, question: unbounded},
@@ -157,4 +157,19 @@ func TestProjectThatIsEnteredThroughALink(t *testing.T) {
 	if got, want := w.bound(filepath.Join(w.dir, "d")), filepath.Join(target, "d"); got != want {
 		t.Errorf("the bound is %q, want %q", got, want)
 	}
+}
+
+func TestUnattendedUpAllowsNoNewLink(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	file := mounting("a", "./data:/data", "./data/cache:/cache")
+	w.write("data/keep", "")
+	w.up(file, UpOptions{})
+	w.must(w.project().Down(t.Context(), DownOptions{}))
+	w.link("data/cache", "..")
+	w.refused(w.tryUp(file, UpOptions{}), "a new symbolic link")
+	w.up(file, UpOptions{Yes: true})
+	w.up(file, UpOptions{})
+	w.must(os.Remove(filepath.Join(w.dir, "data/cache")))
+	w.up(file, UpOptions{})
 }

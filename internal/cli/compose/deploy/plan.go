@@ -147,6 +147,7 @@ func (p *plan) check(ctx context.Context, also Refusals) error {
 	p.preflight.checkOwners()
 	p.preflight.checkExisting()
 	p.preflight.checkSwitch()
+	p.changes.bounds.checkUnattended(p.services.mounts(), p.found)
 	if err := p.data.planData(ctx); err != nil {
 		return err
 	}

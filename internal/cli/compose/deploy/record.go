@@ -66,6 +66,8 @@ type mount struct {
 
 	Node     string `json:"node,omitempty"`
 	HostPath string `json:"hostPath,omitempty"`
+	// Bound is the place to which symbolic links may lead HostPath.
+	Bound string `json:"bound,omitempty"`
 	// ByOptions means that HostPath is the device in a volume's driver_opts.
 	ByOptions bool `json:"byOptions,omitempty"`
 

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/wherry-project/wherry/internal/cli/compose/project"
 )
 
 func TestConsentIsAboutWhatWasRead(t *testing.T) {
@@ -110,4 +112,26 @@ func TestImportFollowsNoNewLink(t *testing.T) {
 			w.has(claimsResource)
 		})
 	}
+}
+
+// A service that mounts the parent makes the Compose file a FIFO, and so learns when the loader has opened it.
+func TestHomeCannotMoveDuringTheLoad(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	home := filepath.Join(w.dir, "tools")
+	file := filepath.Join(home, "compose.yaml")
+	w.must(errors.Join(os.Mkdir(home, 0o755), syscall.Mkfifo(file, 0o644)))
+	moved := make(chan error, 1)
+	go func() {
+		f, err := os.OpenFile(file, os.O_WRONLY, 0)
+		if err == nil {
+			err = errors.Join(os.Rename(home, home+".old"), os.Symlink("/etc", home))
+			_, _ = f.WriteString(mounting("a", "'/etc:/e'")) // without it, Load fails with another error
+			f.Close()
+		}
+		moved <- err
+	}()
+	_, err := project.Load(t.Context(), project.Options{Name: w.Name, Files: []string{file}})
+	w.refused(err, "was replaced while its files were read")
+	w.must(<-moved)
 }

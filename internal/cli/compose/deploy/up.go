@@ -312,10 +312,16 @@ func (p *rollout) importFill(ctx context.Context, f fill) error {
 func (p *rollout) recordResult() {
 	r := &p.record
 	selected := p.services.selected()
+	mounts := p.services.mounts()
+	for i, m := range mounts {
+		if m.HostPath != "" {
+			mounts[i].Bound = p.changes.bounds.boundOf(m.HostPath)
+		}
+	}
 	r.Mounts = append(filter.Slice(r.Mounts, func(m mount) bool {
 		removed := p.options.RemoveOrphans && !slices.Contains(p.known(), m.Service)
 		return !slices.Contains(selected, m.Service) && !removed
-	}), p.services.mounts()...)
+	}), mounts...)
 	slices.SortStableFunc(r.Mounts, func(a, b mount) int { return cmp.Compare(a.Service, b.Service) })
 	r.Filling = filter.Slice(r.Filling, func(claim string) bool {
 		return !slices.ContainsFunc(r.Mounts, func(m mount) bool { return m.Claim == claim })

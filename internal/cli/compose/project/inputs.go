@@ -28,6 +28,8 @@ type inputs struct {
 	namesOnly bool
 	// selectedHere means that COMPOSE_FILE in the current directory's .env has selected the files.
 	selectedHere bool
+	// home is the directory that the user has chosen.
+	home homeWatch
 	// dirs has all project directories, the outermost first. dirsOf has those of each Compose file, the latest last.
 	dirs   []string
 	dirsOf map[string][]string

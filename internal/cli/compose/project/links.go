@@ -108,16 +108,30 @@ func lookUp(path string, visit func(dir, name string) bool) {
 	}
 }
 
-// resolveHome returns the project's directory without symbolic links. It refuses a name with a link that lies in the directory itself,
-// because a service can change that link without the user's consent, and so make any directory count as the project's.
-func resolveHome(home string) (string, error) {
-	resolved := FollowLinks(home)
+// homeWatch watches the project's directory while the loader reads the files. Whoever can redirect the directory can make any path
+// count as a part of the project.
+type homeWatch struct {
+	path, resolved string
+	finish         func(home string) Location
+}
+
+func watchHome(path string) homeWatch {
+	finish := watch(path)
+	return homeWatch{path: path, resolved: FollowLinks(path), finish: finish}
+}
+
+// check refuses a directory that has changed. It also refuses a name with a link that lies in the directory itself, because a service
+// can change that link without the user's consent.
+func (h homeWatch) check() error {
+	if at := h.finish(h.resolved); at.Changed || at.Resolved != h.resolved {
+		return fmt.Errorf("the directory %q was replaced while its files were read: check who changes it, and try again", h.path)
+	}
 	var err error
-	lookUp(home, func(dir, name string) bool {
-		if entry := filepath.Join(dir, name); Within(dir, resolved) && isLink(entry) {
-			err = fmt.Errorf("the project's directory is reached through the symbolic link %q in itself: use the name %q", entry, resolved)
+	lookUp(h.path, func(dir, name string) bool {
+		if link := filepath.Join(dir, name); Within(dir, h.resolved) && isLink(link) {
+			err = fmt.Errorf("the project's directory is reached through the symbolic link %q in itself: use the name %q", link, h.resolved)
 		}
 		return err == nil
 	})
-	return resolved, err
+	return err
 }

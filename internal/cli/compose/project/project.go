@@ -103,19 +103,14 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 		}
 	}
 	watchedEnv := watchEnvFiles(loaded)
-	home, err := files.homeOf(loaded, in)
-	if err != nil {
-		return nil, err
-	}
-	resolvedHome, err := resolveHome(home)
-	if err != nil {
-		return nil, err
-	}
 	if loaded, err = resolve(loaded, o.Services); err != nil {
 		return nil, err
 	}
-	inputLocations := in.files.locations(resolvedHome)
-	envLocations := watchedEnv.locations(resolvedHome)
+	if err := in.home.check(); err != nil {
+		return nil, err
+	}
+	inputLocations := in.files.locations(in.home.resolved)
+	envLocations := watchedEnv.locations(in.home.resolved)
 	read := slices.Sorted(maps.Keys(inputLocations))
 	if i := slices.Index(o.Files, "-"); i >= 0 {
 		loaded.ComposeFiles[i] = "-"
@@ -138,9 +133,9 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 		EnvLocations:   envLocations,
 		Loaded:         o.loadedFiles(loaded, read, envFiles),
 		Warnings:       said.distinct(),
-		Home:           home,
-		ResolvedHome:   resolvedHome,
-		SelfNamed:      !o.hasChosenName(loaded.Name, home),
+		Home:           in.home.path,
+		ResolvedHome:   in.home.resolved,
+		SelfNamed:      !o.hasChosenName(loaded.Name, in.home.path),
 	}, nil
 }
 
@@ -149,11 +144,11 @@ func (o Options) namesFiles() bool {
 	return len(o.Files) > 0 || types.NewMapping(o.Environ)[consts.ComposeFilePath] != ""
 }
 
-func (o Options) homeOf(p *types.Project, in *inputs) (string, error) {
+func (o Options) homeOf(workingDir string, in *inputs) (string, error) {
 	if in.selectedHere && o.Directory == "" { // .env has chosen the files' directory
 		return os.Getwd()
 	}
-	return p.WorkingDir, nil
+	return workingDir, nil
 }
 
 func (o Options) hasChosenName(name, home string) bool {
@@ -297,6 +292,13 @@ func (o Options) load(ctx context.Context, in *inputs, sources writtenSources, s
 	}
 	if err := in.begin(dir, options.ConfigPaths); err != nil {
 		return nil, err
+	}
+	if !o.NameOnly {
+		home, err := o.homeOf(dir, in)
+		if err != nil {
+			return nil, err
+		}
+		in.home = watchHome(home)
 	}
 	if !o.namesFiles() {
 		in.add(options.ConfigPaths...)
