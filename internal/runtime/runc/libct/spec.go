@@ -217,14 +217,17 @@ func imageVolumes(dir, rootfs string, volumes []string, users userNS) ([]specs.M
 		if err != nil {
 			return nil, fmt.Errorf("the image's volume %q: %w", v, err)
 		}
-		if err := users.mkdirAll(from); err != nil {
+		fd, err := users.openDir(rootfs, strings.TrimPrefix(from, rootfs))
+		if err != nil {
 			return nil, shim.Errorf(shim.KindInvalid, "the image's volume %q: %v", v, err)
 		}
 		source := beneath.Join(dir, "volumes", strconv.Itoa(i))
-		if err := os.MkdirAll(source, 0o700); err != nil {
-			return nil, err
+		err = os.MkdirAll(source, 0o700)
+		if err == nil {
+			err = unix.Mount(fmt.Sprint("/proc/self/fd/", fd), source, "", unix.MS_BIND, "")
 		}
-		if err := unix.Mount(from, source, "", unix.MS_BIND, ""); err != nil {
+		unix.Close(fd)
+		if err != nil {
 			return nil, fmt.Errorf("mount the image's volume %q: %w", v, err)
 		}
 		out = append(out, specs.Mount{Destination: v, Type: "bind", Source: source, Options: []string{"rbind", "rprivate"}})

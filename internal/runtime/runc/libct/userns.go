@@ -237,18 +237,37 @@ func (u userNS) join(config *configs.Config) {
 	}
 }
 
-// mkdirAll creates a directory of the root file system and its missing parents, for the pod's root.
-func (u userNS) mkdirAll(dir string) error {
-	if _, err := os.Lstat(dir); u.first == 0 || !errors.Is(err, os.ErrNotExist) {
-		return os.MkdirAll(dir, 0o755)
+// openDir opens a directory of the root file system with O_PATH, and creates what is missing for the pod's root. It follows no link,
+// because another container may hold a descriptor of a retained layer's former mount, and so change the files meanwhile.
+func (u userNS) openDir(rootfs, dir string) (int, error) {
+	const flags = unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC
+	fd, err := unix.Open(rootfs, flags, 0)
+	if err != nil {
+		return -1, &os.PathError{Op: "open", Path: rootfs, Err: err}
 	}
-	if err := u.mkdirAll(filepath.Dir(dir)); err != nil {
+	for _, name := range strings.FieldsFunc(dir, func(r rune) bool { return r == '/' }) {
+		parent := fd
+		if err = u.mkdirAt(parent, name); err == nil {
+			fd, err = unix.Openat(parent, name, flags|unix.O_NOFOLLOW, 0)
+		}
+		unix.Close(parent)
+		if err != nil {
+			return -1, &os.PathError{Op: "mkdir", Path: dir, Err: err}
+		}
+	}
+	return fd, nil
+}
+
+func (u userNS) mkdirAt(parent int, name string) error {
+	err := unix.Mkdirat(parent, name, 0o755)
+	switch {
+	case errors.Is(err, unix.EEXIST):
+		return nil
+	case err != nil || u.first == 0:
 		return err
+	default:
+		return unix.Fchownat(parent, name, u.first, u.first, unix.AT_SYMLINK_NOFOLLOW)
 	}
-	if err := os.Mkdir(dir, 0o755); err != nil {
-		return err
-	}
-	return os.Lchown(dir, u.first, u.first)
 }
 
 // handOverStreams checks that the user namespace has the IDs of a program, and gives the program its pipes, so that it can
