@@ -61,11 +61,12 @@ func TestComposeLinkLeadsNoMountOutOfItsBound(t *testing.T) {
 x-idle: &idle {image: BUSYBOX, restart: always, command: [sh, -c, 'trap exit TERM; sleep 9999 & wait']}
 services:
 	writer: {<<: *idle, volumes: [./data:/data]}
-	reader: {<<: *idle, volumes: [./data/cache:/cache, ./new/dir:/new]}`,
+	reader: {<<: *idle, volumes: [./data/cache:/cache, ./new/dir:/new, {type: volume, source: v, target: /v, volume: {subpath: s}}]}
+volumes: {v: {driver_opts: {type: none, o: bind, device: /var/tmp/bounds/data}}}`,
 	})
 	t.Cleanup(func() { harness.CleanUp(t, "", "delete", "namespace", "bounds") })
 	const read = "compose exec reader cat /cache/file"
-	c.Do(asUser+"mkdir ../bounds-disk; echo foreign >../bounds-disk/file; compose up -d; test -d new/dir; "+read, "own")
+	c.Do(asUser+"mkdir ../bounds-disk; echo foreign >../bounds-disk/file; compose up -d; ls -d new/dir data/s; "+read, "own")
 	c.Do(asUser + "compose exec writer sh -c 'mv /data/cache /data/old; ln -s /var/tmp/bounds-disk /data/cache'")
 	c.Do(asUser + "compose exec reader sh -c 'kill 1' || true") // the command may end with its container
 	c.Await(asUser+"wherry status -n bounds || true", `leads to "/var/tmp/bounds-disk", not to`)

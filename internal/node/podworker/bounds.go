@@ -30,7 +30,7 @@ func (v *podVolumes) confine(pod *corev1.Pod, path, bound, sub string) (string, 
 	f, err := volumes.OpenWithin(path, bound)
 	switch {
 	case errors.Is(err, volumes.ErrOutOfBounds) && projects.IsContainer(pod):
-		return "", fmt.Errorf("%w; remove the link, or, if you have made it, run `wherry compose up` on the node or mount its target", err)
+		return "", fmt.Errorf("%w; remove the link, or allow it by `sudo wherry compose up` on the node, or mount its target", err)
 	case errors.Is(err, volumes.ErrOutOfBounds):
 		return "", fmt.Errorf("%w; remove the link, or change the annotation %s", err, podspec.HostPathBounds)
 	case err != nil:

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -21,8 +20,12 @@ import (
 // noBound means that the node follows the links of a host path wherever they lead.
 const noBound = ""
 
-// systemDirectories are the directories in which distributions and the kernel have links.
-const systemDirectories = "/bin /dev /etc /lib /lib64 /proc /run /sbin /sys /usr /var/run"
+var (
+	// systemDirectories have links that the kernel or the distribution changes, and are no links themselves.
+	systemDirectories = []string{"/dev", "/etc", "/proc", "/run", "/sys", "/usr"}
+	// aliases are links into systemDirectories on most machines, and do not change.
+	aliases = []string{"/bin", "/lib", "/lib64", "/sbin", "/var/run"}
+)
 
 // boundPlan is the part of a plan that decides where the host paths may lead.
 type boundPlan struct {
@@ -50,29 +53,44 @@ func (p *boundPlan) annotate(template *corev1.PodTemplateSpec) error {
 }
 
 func (p *boundPlan) boundOf(path string) string {
-	bound, known := p.bounds[path]
-	switch {
-	case known:
-	case isTimeZone(path):
-		bound = noBound
-	case p.site.local:
-		bound = localBound(path)
-	default:
-		bound = p.remoteBound(path)
+	if _, known := p.bounds[path]; !known {
+		p.bounds[path] = p.choose(path)
 	}
-	p.bounds[path] = bound
-	return bound
+	return p.bounds[path]
+}
+
+func (p *boundPlan) choose(path string) string {
+	if isTimeZone(path) || path == "/etc/resolv.conf" { // such a file can become a link at any time
+		return noBound
+	}
+	if p.site.local && !project.IsHidden(path) {
+		return examine(path)
+	}
+	mountsPath := func(m mount) bool { return m.HostPath == path && m.Node == p.site.node.Name }
+	if i := slices.IndexFunc(p.record.Mounts, mountsPath); i >= 0 { // an earlier `up` may have seen the links
+		return p.record.Mounts[i].Bound
+	}
+	if p.site.local || isBelowSystemDirectory(path) {
+		return noBound
+	}
+	return path
 }
 
 func isTimeZone(path string) bool { return path == "/etc/localtime" || path == "/etc/timezone" }
 
-// localBound returns the bound of a path of this machine. Links that change by design get a wider bound or none, so that a container
-// still starts after the renewal of a certificate.
-func localBound(path string) string {
+func isBelowSystemDirectory(path string) bool {
+	return withinAny(path, aliases) || withinAny(filepath.Dir(path), systemDirectories)
+}
+
+// examine returns the bound of a path of this machine. Links that change by design get a wider bound or none, so that a container
+// still starts after an upgrade, or after the renewal of a certificate.
+func examine(path string) string {
+	var alias string
+	if i := slices.IndexFunc(aliases, func(dir string) bool { return project.Within(path, dir) }); i >= 0 {
+		alias = aliases[i]
+	}
 	switch {
-	case withinAny(path, []string{"/proc", "/sys"}) && project.HasLink(path, ""):
-		return noBound
-	case beneath.Within(path, "/etc") && project.IsHidden(path): // as in /etc/letsencrypt/live
+	case isBelowSystemDirectory(path) && project.HasLink(path, alias):
 		return noBound
 	case project.IsLinkToFile(path):
 		return filepath.Dir(beneath.Resolve(path))
@@ -105,20 +123,6 @@ func (p *boundPlan) checkUnattended(mounts []mount, found *findings) {
 				m.HostPath, beneath.Resolve(m.HostPath))
 		}
 	}
-}
-
-// remoteBound returns the bound of a path that this machine cannot examine. An `up` on the node itself may have found links.
-func (p *boundPlan) remoteBound(path string) string {
-	for _, w := range p.workloads {
-		if bound := boundsOf(w)[path]; bound != noBound {
-			return bound
-		}
-	}
-	isNeverLink := slices.Contains([]string{"/dev", "/etc", "/proc", "/run", "/sys", "/usr"}, path)
-	if !isNeverLink && withinAny(path, strings.Fields(systemDirectories)) {
-		return noBound
-	}
-	return path
 }
 
 func boundsOf(w *workload) map[string]string {
@@ -154,7 +158,7 @@ func (p *accessPlan) mountAccess(path, bound string, m corev1.VolumeMount) acces
 	case bound == noBound:
 		a.text += ", and any path of the node to which someone points its symbolic links"
 	case p.changes.bounds.isDirect(path, bound):
-		a.harmless = p.site.local && beneath.Within(bound, p.file.ResolvedHome)
+		a.harmless = p.site.local && project.Within(bound, p.file.ResolvedHome)
 	default:
 		a.text += fmt.Sprintf(", which a symbolic link can lead to all of %q", bound)
 	}

@@ -61,7 +61,7 @@ func TestBoundsOfLocalPaths(t *testing.T) {
 	const unbounded = "any path of the node"
 	for _, c := range []struct{ name, path, link, bound, question string }{
 		{name: "a missing path", path: "HOME/d/x", bound: "HOME/d/x"},
-		{name: "a path that cannot be examined", path: "HOME/" + long, bound: "HOME/" + long},
+		{name: "a path that cannot be examined", path: "HOME/" + long, question: unbounded},
 		{name: "a link to the project", path: "HOME/l", link: ".", bound: "HOME", question: `can lead to all of "HOME", read-only`},
 		{name: "a link in the project", path: "HOME/l/x", link: "sub", bound: "HOME/sub/x", question: `all of "HOME/sub/x"`},
 		{name: "a link to a directory", path: "HOME/l/x", link: "OTHER", bound: "OTHER/x", question: `all of "OTHER/x"`},
@@ -70,7 +70,7 @@ func TestBoundsOfLocalPaths(t *testing.T) {
 		{name: "a loop", path: "HOME/l", link: "l", bound: "HOME/l"},
 		{name: "a path outside", path: "OTHER/x", bound: "OTHER/x", question: `host path "OTHER/x", read-only`},
 		{name: "a link of the kernel", path: "/proc/mounts", question: `"/proc/mounts", and ` + unbounded},
-		{name: "a hidden path of the system", path: "/etc/" + long, question: unbounded},
+		{name: "a link of the system", path: "/dev/fd", question: unbounded},
 		{name: "the time zone", path: "/etc/localtime"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -172,4 +172,19 @@ func TestUnattendedUpAllowsNoNewLink(t *testing.T) {
 	w.up(file, UpOptions{})
 	w.must(os.Remove(filepath.Join(w.dir, "data/cache")))
 	w.up(file, UpOptions{})
+}
+
+// A service can make its directory unreadable for the user.
+func TestHiddenPathKeepsItsBound(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	path := filepath.Join(w.dir, "data", "cache")
+	file := mounting("a", "./data/cache:/cache:ro")
+	w.up(file, UpOptions{})
+	w.link("data", "data") // the tests may be root, so a loop is the obstacle
+	w.decline()
+	w.up(file, UpOptions{})
+	if got := w.bound(path); got != path {
+		t.Errorf("the bound is %q, want %q", got, path)
+	}
 }

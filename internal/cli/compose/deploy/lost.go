@@ -38,13 +38,14 @@ func (p *Project) rebuildRecord(s *state) {
 			r.Backups[dir] = addedByFlag
 		}
 		for _, service := range w.Services {
-			r.Mounts = append(r.Mounts, mountsOf(&w.template.Spec, service, node)...)
+			r.Mounts = append(r.Mounts, mountsOf(w, service, node)...)
 		}
 	}
 }
 
 // mountsOf returns a service's mounts of claims and host paths.
-func mountsOf(spec *corev1.PodSpec, s service, node string) []mount {
+func mountsOf(w *workload, s service, node string) []mount {
+	spec := &w.template.Spec
 	c := container(spec, s.Container)
 	if c == nil {
 		return nil
@@ -57,6 +58,7 @@ func mountsOf(spec *corev1.PodSpec, s service, node string) []mount {
 		case i >= 0 && spec.Volumes[i].HostPath != nil:
 			m.Node = node
 			m.HostPath = spec.Volumes[i].HostPath.Path
+			m.Bound = boundsOf(w)[m.HostPath]
 		case i >= 0 && spec.Volumes[i].PersistentVolumeClaim != nil:
 			m.Claim = spec.Volumes[i].PersistentVolumeClaim.ClaimName
 			m.SubPath = vm.SubPath

@@ -257,7 +257,7 @@ func isolateOnlyRoot(rootfs string, mounts []runtime.Mount) error {
 	}
 	for i, tree := range clones {
 		mounts[i].Source = beneath.Join(filepath.Dir(rootfs), fmt.Sprint("propagated-", i))
-		mounts[i].NoLinks = false
+		mounts[i].NoLinks = false // the clone is checked, and the name of its place may have links
 		if err := attach(tree, mounts[i].Source); err != nil {
 			return fmt.Errorf("mount %s: %w", mounts[i].Target, err)
 		}
