@@ -74,7 +74,7 @@ volumes: {v: {driver_opts: {type: none, o: bind, device: /var/tmp/bounds/data}}}
 	c.Await(asUser+read, "own")
 
 	t.Log("the user moves the directory to another disk")
-	c.Do(asUser+"rm -r data/cache; ln -s ../../bounds-disk data/cache; ! compose up -d", "a new symbolic link")
+	c.Do(asUser+"rm -r data/cache; ln -s ../../bounds-disk data/cache; ! compose up -d", "a service may have made a symbolic link")
 	c.Do(asUser+"compose up -d --yes", `can lead to all of "/var/tmp/bounds-disk"`)
 	c.Await(asUser+read, "foreign")
 	c.Do(asUser + "compose down")

@@ -24,6 +24,8 @@ type access struct {
 	service, text string
 	// harmless means a path within the project's directory, or the time zone.
 	harmless bool
+	// linked means that the path has a symbolic link that a service may have made.
+	linked bool
 	// once means that the user's consent is not recorded.
 	once bool
 }
@@ -52,7 +54,28 @@ func (p *accessPlan) showAccess(ctx context.Context, pending []need) error {
 	if err != nil {
 		return err
 	}
+	if err := p.refuseNewLinks(all); err != nil {
+		return err
+	}
 	return p.show(ctx, all, p.asks() && !p.options.DryRun)
+}
+
+// refuseNewLinks protects a command that a timer runs. Without a terminal, the files get what they ask for, but a running service must
+// not get more by making a link.
+func (p *accessPlan) refuseNewLinks(all []access) error {
+	if p.Ask != nil || p.options.Yes {
+		return nil
+	}
+	var refusals Refusals
+	for _, a := range unique(all) {
+		if a.linked && p.needsConsent(a) {
+			refusals.add("%v: a service may have made a symbolic link there; check the path, and then add --yes", a)
+		}
+	}
+	if len(refusals) > 0 {
+		return refusals
+	}
+	return nil
 }
 
 // asks reports whether there is a user to ask.

@@ -40,7 +40,7 @@ func TestHostileFileNeedsConsent(t *testing.T) {
 		want             []string
 	}{
 		{name: "a link without a target", keys: "volumes: [./data/x:/d]", link: [2]string{"data", "/not/yet"},
-			want: []string{`can lead to all of "/not/yet/x"`}},
+			want: []string{`which leads to "/not/yet/x"`}},
 		{name: "env_file", keys: "env_file: OTHER/.env", want: []string{`a: the variables in "OTHER/.env"`}},
 		{name: "a parent of a link", keys: "env_file: HOME/l/../.env", link: [2]string{"l", "OTHER/sub"},
 			want: []string{`which leads to "OTHER/.env"`}},

@@ -32,8 +32,15 @@ type boundPlan struct {
 	*request
 	site *sitePlan
 
-	// bounds is by host path. Each path is examined once, so that the pods get the bound to which the user has agreed.
-	bounds map[string]string
+	// limits is by host path. Each path is examined once, so that the pods get the bound to which the user has agreed.
+	limits map[string]pathLimit
+}
+
+// pathLimit says where a host path may lead.
+type pathLimit struct {
+	bound string
+	// linked means that the bound depends on a symbolic link that a service may have made.
+	linked bool
 }
 
 // annotate adds the bounds of its host paths to a template.
@@ -52,28 +59,30 @@ func (p *boundPlan) annotate(template *corev1.PodTemplateSpec) error {
 	return err
 }
 
-func (p *boundPlan) boundOf(path string) string {
-	if _, known := p.bounds[path]; !known {
-		p.bounds[path] = p.choose(path)
+func (p *boundPlan) boundOf(path string) string { return p.limitOf(path).bound }
+
+func (p *boundPlan) limitOf(path string) pathLimit {
+	if _, known := p.limits[path]; !known {
+		p.limits[path] = p.choose(path)
 	}
-	return p.bounds[path]
+	return p.limits[path]
 }
 
-func (p *boundPlan) choose(path string) string {
+func (p *boundPlan) choose(path string) pathLimit {
 	if isTimeZone(path) || path == "/etc/resolv.conf" { // such a file can become a link at any time
-		return noBound
+		return pathLimit{bound: noBound}
 	}
 	if p.site.local && !project.IsHidden(path) {
-		return examine(path)
+		return p.examine(path)
 	}
+	bound := path
 	mountsPath := func(m mount) bool { return m.HostPath == path && m.Node == p.site.node.Name }
 	if i := slices.IndexFunc(p.record.Mounts, mountsPath); i >= 0 { // an earlier `up` may have seen the links
-		return p.record.Mounts[i].Bound
+		bound = p.record.Mounts[i].Bound
+	} else if p.site.local || isBelowSystemDirectory(path) {
+		bound = noBound
 	}
-	if p.site.local || isBelowSystemDirectory(path) {
-		return noBound
-	}
-	return path
+	return pathLimit{bound: bound, linked: p.site.local && bound != p.file.Expected(path)}
 }
 
 func isTimeZone(path string) bool { return path == "/etc/localtime" || path == "/etc/timezone" }
@@ -82,52 +91,27 @@ func isBelowSystemDirectory(path string) bool {
 	return withinAny(path, aliases) || withinAny(filepath.Dir(path), systemDirectories)
 }
 
-// examine returns the bound of a path of this machine. Links that change by design get a wider bound or none, so that a container
-// still starts after an upgrade, or after the renewal of a certificate.
-func examine(path string) string {
-	var alias string
-	if i := slices.IndexFunc(aliases, func(dir string) bool { return project.Within(path, dir) }); i >= 0 {
-		alias = aliases[i]
-	}
+// examine resolves a path of this machine. Links that change by design get a wider bound or none, so that a container still starts
+// after an upgrade, or after the renewal of a certificate.
+func (p *boundPlan) examine(path string) pathLimit {
+	resolved := beneath.Resolve(path)
+	limit := pathLimit{bound: resolved, linked: resolved != p.file.Expected(path)}
 	switch {
-	case isBelowSystemDirectory(path) && project.HasLink(path, alias):
-		return noBound
-	case project.IsLinkToFile(path):
-		return filepath.Dir(beneath.Resolve(path))
-	default:
-		return beneath.Resolve(path)
+	case isBelowSystemDirectory(path) && resolved != withoutAlias(path):
+		limit.bound = noBound
+	case limit.linked && project.IsFile(resolved):
+		limit.bound = filepath.Dir(resolved)
 	}
+	return limit
 }
 
-// isDirect reports whether a path has the bound that it has without links. The links in the name of the project's directory do not count.
-func (p *boundPlan) isDirect(path, bound string) bool {
-	if rest, inHome := project.Below(path, p.file.Home); inHome && p.site.local {
-		return bound == filepath.Join(p.file.ResolvedHome, rest)
-	}
-	return bound == path
-}
-
-// checkUnattended refuses a new link in a host path if no user can be asked. A service may have made the link, and a timer may run `up`.
-func (p *boundPlan) checkUnattended(mounts []mount, found *findings) {
-	if p.Ask != nil || p.options.Yes || !p.site.local {
-		return
-	}
-	for _, m := range mounts {
-		if m.HostPath == "" {
-			continue
-		}
-		bound := p.boundOf(m.HostPath)
-		hadAnother := func(old mount) bool { return old.source() == m.source() && old.Bound != noBound && old.Bound != bound }
-		if slices.ContainsFunc(p.record.Mounts, hadAnother) && !p.isDirect(m.HostPath, bound) {
-			found.refuse("a new symbolic link leads the host path %q to %q: remove the link, or, if you have made it, add --yes",
-				m.HostPath, beneath.Resolve(m.HostPath))
+func withoutAlias(path string) string {
+	for _, alias := range aliases {
+		if rest, below := project.Below(path, alias); below {
+			return filepath.Join(beneath.Resolve(alias), rest)
 		}
 	}
-}
-
-func boundsOf(w *workload) map[string]string {
-	bounds, _ := podspec.BoundsOf(w.template.Annotations, &w.template.Spec) // the API and the node refuse an invalid annotation
-	return bounds
+	return path
 }
 
 // hostPathAccess describes the host paths of a workload. The texts are what the user's consent is about, so they must be the same in
@@ -135,12 +119,11 @@ func boundsOf(w *workload) map[string]string {
 func (p *accessPlan) hostPathAccess(w *workload) []access {
 	var all []access
 	spec := &w.template.Spec
-	bounds := boundsOf(w)
 	for _, c := range containers(spec) {
 		for _, m := range c.VolumeMounts {
 			for _, v := range spec.Volumes {
 				if v.Name == m.Name && v.HostPath != nil {
-					a := p.mountAccess(v.HostPath.Path, bounds[v.HostPath.Path], m)
+					a := p.mountAccess(v.HostPath.Path, m)
 					a.service = serviceOfContainer(w.Services, c.Name)
 					all = append(all, a)
 				}
@@ -150,17 +133,20 @@ func (p *accessPlan) hostPathAccess(w *workload) []access {
 	return all
 }
 
-func (p *accessPlan) mountAccess(path, bound string, m corev1.VolumeMount) access {
-	a := access{text: fmt.Sprintf("host path %q", path)}
+func (p *accessPlan) mountAccess(path string, m corev1.VolumeMount) access {
+	limit := p.changes.bounds.limitOf(path)
+	a := access{text: fmt.Sprintf("host path %q", path), linked: limit.linked}
 	switch {
 	case isTimeZone(path):
 		a.harmless = m.ReadOnly
-	case bound == noBound:
+	case limit.bound == noBound:
 		a.text += ", and any path of the node to which someone points its symbolic links"
-	case p.changes.bounds.isDirect(path, bound):
-		a.harmless = p.site.local && project.Within(bound, p.file.ResolvedHome)
-	default:
-		a.text += fmt.Sprintf(", which a symbolic link can lead to all of %q", bound)
+	case limit.linked:
+		a.text += fmt.Sprintf(", which a symbolic link can lead to all of %q", limit.bound)
+	case p.site.local && project.Within(limit.bound, p.file.ResolvedHome):
+		a.harmless = true
+	case limit.bound != path:
+		a.text += fmt.Sprintf(", which leads to %q", limit.bound)
 	}
 	switch {
 	case !m.ReadOnly:

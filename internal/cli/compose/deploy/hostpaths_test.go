@@ -52,7 +52,10 @@ func (w *fixture) bound(path string) string {
 	if len(s.workloads) != 1 {
 		w.t.Fatalf("the project has %d workloads, want 1", len(s.workloads))
 	}
-	return boundsOf(s.workloads[0])[path]
+	template := s.workloads[0].template
+	bounds, err := podspec.BoundsOf(template.Annotations, &template.Spec)
+	w.must(err)
+	return bounds[path]
 }
 
 func TestBoundsOfLocalPaths(t *testing.T) {
@@ -62,11 +65,12 @@ func TestBoundsOfLocalPaths(t *testing.T) {
 	for _, c := range []struct{ name, path, link, bound, question string }{
 		{name: "a missing path", path: "HOME/d/x", bound: "HOME/d/x"},
 		{name: "a path that cannot be examined", path: "HOME/" + long, question: unbounded},
-		{name: "a link to the project", path: "HOME/l", link: ".", bound: "HOME", question: `can lead to all of "HOME", read-only`},
-		{name: "a link in the project", path: "HOME/l/x", link: "sub", bound: "HOME/sub/x", question: `all of "HOME/sub/x"`},
-		{name: "a link to a directory", path: "HOME/l/x", link: "OTHER", bound: "OTHER/x", question: `all of "OTHER/x"`},
-		{name: "a link to a missing disk", path: "HOME/l", link: "OTHER/a/b", bound: "OTHER/a/b", question: `all of "OTHER/a/b"`},
-		{name: "a link to a certificate", path: "HOME/l", link: "OTHER/cert1.pem", bound: "OTHER", question: `all of "OTHER"`},
+		{name: "a link to the project", path: "HOME/d/l", link: "..", bound: "HOME", question: `can lead to all of "HOME", read-only`},
+		{name: "a link in the project", path: "HOME/d/l/x", link: "sub", bound: "HOME/d/sub/x", question: `all of "HOME/d/sub/x"`},
+		{name: "the user's link in the project", path: "HOME/l/x", link: "sub", bound: "HOME/sub/x"},
+		{name: "a link to a directory", path: "HOME/l/x", link: "OTHER", bound: "OTHER/x", question: `leads to "OTHER/x"`},
+		{name: "a link to a missing disk", path: "HOME/l", link: "OTHER/a/b", bound: "OTHER/a/b", question: `leads to "OTHER/a/b"`},
+		{name: "a link to a certificate", path: "HOME/d/l", link: "OTHER/cert1.pem", bound: "OTHER", question: `all of "OTHER"`},
 		{name: "a loop", path: "HOME/l", link: "l", bound: "HOME/l"},
 		{name: "a path outside", path: "OTHER/x", bound: "OTHER/x", question: `host path "OTHER/x", read-only`},
 		{name: "a link of the kernel", path: "/proc/mounts", question: `"/proc/mounts", and ` + unbounded},
@@ -79,7 +83,8 @@ func TestBoundsOfLocalPaths(t *testing.T) {
 			other := w.write(filepath.Join(t.TempDir(), "cert1.pem"), "")
 			place := strings.NewReplacer("HOME", w.dir, "OTHER", other).Replace
 			if c.link != "" {
-				w.link("l", place(c.link))
+				w.write("d/keep", "")
+				w.link(strings.TrimSuffix(strings.TrimPrefix(c.path, "HOME/"), "/x"), place(c.link))
 			}
 			file := mounting("a", "'"+place(c.path)+":/x:ro'")
 			w.decline()
@@ -114,9 +119,8 @@ func TestRemoteUpKeepsTheBoundThatTheNodeHasFound(t *testing.T) {
 	disk := t.TempDir()
 	w.must(os.Symlink(disk, path))
 	file := mounting("a", "'"+path+":/x:ro'")
-	w.up(file, UpOptions{})
+	w.up(file, UpOptions{Yes: true})
 	w.Host = HostID{"laptop", "laptop"}
-	w.decline()
 	w.up(file, UpOptions{})
 	if got := w.bound(path); got != disk {
 		t.Errorf("the bound is %q, want %q", got, disk)
@@ -161,17 +165,32 @@ func TestProjectThatIsEnteredThroughALink(t *testing.T) {
 
 func TestUnattendedUpAllowsNoNewLink(t *testing.T) {
 	t.Parallel()
+	for name, keys := range map[string]string{
+		"a mount":  "volumes: [./data/l:/l]}}",
+		"a secret": "secrets: [s]}}\nsecrets: {s: {file: ./data/l}}",
+		"env_file": "env_file: ./data/l}}",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newFixture(t)
+			file := "services: {a: {image: app, restart: always, " + keys
+			w.write("data/keep", "")
+			w.write("db.env", "PASSWORD=secret")
+			w.link("data/l", "../db.env")
+			w.refused(w.tryUp(file, UpOptions{}), "a service may have made a symbolic link")
+			w.up(file, UpOptions{Yes: true})
+			w.up(file, UpOptions{})
+		})
+	}
+}
+
+func TestUnattendedUpFollowsTheLinksOfTheUserAndTheSystem(t *testing.T) {
+	t.Parallel()
 	w := newFixture(t)
-	file := mounting("a", "./data:/data", "./data/cache:/cache")
-	w.write("data/keep", "")
-	w.up(file, UpOptions{})
-	w.must(w.project().Down(t.Context(), DownOptions{}))
-	w.link("data/cache", "..")
-	w.refused(w.tryUp(file, UpOptions{}), "a new symbolic link")
-	w.up(file, UpOptions{Yes: true})
-	w.up(file, UpOptions{})
-	w.must(os.Remove(filepath.Join(w.dir, "data/cache")))
-	w.up(file, UpOptions{})
+	w.write("prod.env", "A=b")
+	w.link(".env", "prod.env")
+	w.link("data", t.TempDir())
+	w.up(mounting("a", "./data:/data", "'/proc/mounts:/mounts:ro'", "'/var/run/a:/a:ro'"), UpOptions{})
 }
 
 // A service can make its directory unreadable for the user.

@@ -46,6 +46,7 @@ func (p *Project) rebuildRecord(s *state) {
 // mountsOf returns a service's mounts of claims and host paths.
 func mountsOf(w *workload, s service, node string) []mount {
 	spec := &w.template.Spec
+	bounds, _ := podspec.BoundsOf(w.template.Annotations, spec) // the API validates the annotation
 	c := container(spec, s.Container)
 	if c == nil {
 		return nil
@@ -58,7 +59,7 @@ func mountsOf(w *workload, s service, node string) []mount {
 		case i >= 0 && spec.Volumes[i].HostPath != nil:
 			m.Node = node
 			m.HostPath = spec.Volumes[i].HostPath.Path
-			m.Bound = boundsOf(w)[m.HostPath]
+			m.Bound = bounds[m.HostPath]
 		case i >= 0 && spec.Volumes[i].PersistentVolumeClaim != nil:
 			m.Claim = spec.Volumes[i].PersistentVolumeClaim.ClaimName
 			m.SubPath = vm.SubPath

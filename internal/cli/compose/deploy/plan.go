@@ -71,7 +71,7 @@ func connectParts(r *request, site *sitePlan) *plan {
 	p.services = &servicePlan{request: r, site: site, salt: rand.Text()}
 	p.images = &imagePlan{request: r, site: site, services: p.services, logins: logins, present: map[string]translate.Image{}}
 	p.backups = &backupPlan{request: r, found: p.found, site: site, services: p.services, paths: map[string]coverage{}}
-	bounds := &boundPlan{request: r, site: site, bounds: map[string]string{}}
+	bounds := &boundPlan{request: r, site: site, limits: map[string]pathLimit{}}
 	p.changes = &objectPlan{request: r, found: p.found, services: p.services, logins: logins, bounds: bounds, creation: rand.Text()}
 	p.data = &dataPlan{request: r, found: p.found, site: site, services: p.services, backups: p.backups, changes: p.changes}
 	ports := &portCheck{request: r, found: p.found, site: site, services: p.services, changes: p.changes}
@@ -147,7 +147,6 @@ func (p *plan) check(ctx context.Context, also Refusals) error {
 	p.preflight.checkOwners()
 	p.preflight.checkExisting()
 	p.preflight.checkSwitch()
-	p.changes.bounds.checkUnattended(p.services.mounts(), p.found)
 	if err := p.data.planData(ctx); err != nil {
 		return err
 	}

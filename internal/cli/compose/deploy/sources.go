@@ -20,6 +20,9 @@ func (p *accessPlan) localAccess(service, what, path string, at project.Location
 	if at.Resolved != path {
 		a.text += fmt.Sprintf(", which leads to %q", at.Resolved)
 	}
+	expected := p.file.Expected(path)
+	isStream := project.Within(expected, "/proc") // such as /dev/stdin
+	a.linked = !isStream && (at.Resolved != expected || at.Unknown || at.Changed)
 	switch {
 	case at.Changed:
 		a.once = true
@@ -27,7 +30,7 @@ func (p *accessPlan) localAccess(service, what, path string, at project.Location
 	case at.Unknown:
 		a.text += ", through a link to an unknown place"
 	default:
-		a.harmless = project.Within(at.Resolved, p.file.ResolvedHome)
+		a.harmless = !a.linked && project.Within(at.Resolved, p.file.ResolvedHome)
 	}
 	return a
 }

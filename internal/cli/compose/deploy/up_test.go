@@ -207,7 +207,7 @@ func TestAccessIsShownBeforeAnyWrite(t *testing.T) {
 	answer, asked := "n", 0
 	w.Ask = func(context.Context, string) (string, error) { asked++; return answer, nil }
 	w.refused(w.tryUp(file, UpOptions{}), "the answer was not yes")
-	w.printed(`x: host path "/", writable`, `/config", which a symbolic link can lead to all of "/etc", read-only`,
+	w.printed(`x: host path "/", writable`, `/config", which leads to "/etc", read-only`,
 		"(privileged)", "processes", "capability NET_ADMIN")
 	answer = "y"
 	w.up(file, UpOptions{})

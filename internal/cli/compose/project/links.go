@@ -64,10 +64,10 @@ func HasLink(path, home string) bool {
 	return false
 }
 
-// IsLinkToFile reports whether the last name of a path is a symbolic link to something other than a directory.
-func IsLinkToFile(path string) bool {
+// IsFile reports whether a path leads to something other than a directory.
+func IsFile(path string) bool {
 	target, err := os.Stat(path)
-	return err == nil && !target.IsDir() && isLink(path)
+	return err == nil && !target.IsDir()
 }
 
 func isLink(path string) bool {

@@ -18,6 +18,37 @@ const (
 	ctimeTick = 20 * time.Millisecond
 )
 
+// Expected returns where an absolute path leads if no service has put a link on its way. It follows only the links in places from
+// which a service would control the project or the machine anyway: directly in the project's directory, in one of its parents, or in a
+// directory of the system.
+func (p *Project) Expected(path string) string {
+	links := 0
+	var follow func(path string) string
+	follow = func(path string) string {
+		if path == filepath.Dir(path) {
+			return path
+		}
+		dir := follow(filepath.Dir(path))
+		entry := filepath.Join(dir, filepath.Base(path))
+		trusted := Within(p.ResolvedHome, dir) || Within(dir, "/sys") || slices.Contains(systemParents, dir)
+		target, err := os.Readlink(entry)
+		if !trusted || err != nil || links == maxLinks {
+			return entry
+		}
+		links++
+		if filepath.IsAbs(target) {
+			dir = "/"
+		}
+		return follow(filepath.Join(dir, target))
+	}
+	if rest, inHome := Below(path, p.Home); inHome { // Load has checked the links in that name
+		path = filepath.Join(p.ResolvedHome, rest)
+	}
+	return follow(filepath.Clean(path))
+}
+
+var systemParents = []string{"/dev", "/etc", "/proc", "/run", "/usr", "/var"}
+
 // watch notes the directory entries on a path, before the loader opens the path by its name. finish says where the path has led
 // since then. home is the resolved directory of the project.
 func watch(path string) (finish func(home string) Location) {

@@ -7,3 +7,6 @@ func watch(path string) (finish func(home string) Location) {
 	at := Locate(path)
 	return func(string) Location { return at }
 }
+
+// Expected follows every link, for the same reason.
+func (p *Project) Expected(path string) string { return FollowLinks(path) }
