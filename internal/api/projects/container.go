@@ -25,7 +25,7 @@ const (
 	SharedLabelPrefix  = "compose.wherry.dev/shared."
 )
 
-// MaxAnnotationSize limits the bytes of ContainerAnnotation and NamesAnnotation, which nodes parse often. Longer values are ignored.
+// MaxAnnotationSize limits ContainerAnnotation, NamesAnnotation and ServicesAnnotation, in bytes. Longer values are ignored.
 const MaxAnnotationSize = 16 << 10
 
 // Container is the value of ContainerAnnotation.

@@ -1,9 +1,6 @@
 package projects
 
-import (
-	"encoding/json"
-	"time"
-)
+import "time"
 
 // ServicesAnnotation describes the Compose services of a Deployment or Job, as JSON, for the commands that work
 // without the Compose file.
@@ -25,7 +22,7 @@ func ServicesOf(annotations map[string]string) []Described {
 	var description struct {
 		Services []Described `json:"services"`
 	}
-	if json.Unmarshal([]byte(annotations[ServicesAnnotation]), &description) != nil {
+	if !parseAnnotation(annotations[ServicesAnnotation], &description) {
 		return nil
 	}
 	return description.Services

@@ -106,6 +106,7 @@ func TestSettingsWithAliases(t *testing.T) {
 	long := strings.Repeat("x", 1000)
 	aliases := strings.Repeat(", *a", 1000)
 	cases := []struct{ name, file string }{
+		{"in UTF-16", "\xff\xfe" + strings.Join(strings.Split("name: [&a "+long+aliases+"]", ""), "\x00") + "\x00"},
 		{"in the file", "name: [&a " + long + aliases + "]"},
 		{"escaped in the text of registries", `registries: "r.test: {mirrors: [\x26a ` + long + aliases + `]}"`},
 	}

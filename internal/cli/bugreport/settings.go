@@ -49,7 +49,8 @@ func filterSettingsFile(text string) (string, error) {
 
 // decodeSettings refuses aliases, with which a small text can take gigabytes of memory.
 func decodeSettings(text string) (map[string]any, error) {
-	if anchor().MatchString(text) && alias().MatchString(text) {
+	narrow := strings.ReplaceAll(text, "\x00", "") // the decoder reads UTF-16 too
+	if anchor().MatchString(narrow) && alias().MatchString(narrow) {
 		return nil, errors.New("the settings may contain YAML aliases, which a report does not expand")
 	}
 	var settings map[string]any

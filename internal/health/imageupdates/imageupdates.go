@@ -180,11 +180,10 @@ func describe(w *workload, r result) []*wherryv1.ImageUpdate {
 		held = planUpdate(w, r).held
 	}
 	var updates []*wherryv1.ImageUpdate
+	subjectOf := problems.ContainerSubjects(w.snap, w.kind, w.key.Namespace, w.key.Name)
 	for _, f := range r.Findings {
-		subject := &wherryv1.Subject{Kind: w.kind, Namespace: w.key.Namespace, Name: w.key.Name}
-		problems.NameInProject(w.snap, subject, f.Container)
 		updates = append(updates, &wherryv1.ImageUpdate{
-			Workload:   subject,
+			Workload:   subjectOf(f.Container),
 			Container:  f.Container,
 			Image:      f.Image,
 			Digest:     cmp.Or(f.Moved, &move{}).To,

@@ -18,7 +18,7 @@ func checkPods(s *search) {
 	scan := podScan{
 		search:  s,
 		failing: map[api.Key][]*Finding{},
-		serving: map[string]bool{},
+		serving: map[ownerID]bool{},
 	}
 	for r := range s.snap.Scan(pods, "", api.Key{}) {
 		scan.visit(r)
@@ -39,8 +39,8 @@ type podScan struct {
 	// failing has the findings of pods by workload, and workloads its keys in the order of the pass.
 	failing   map[api.Key][]*Finding
 	workloads []api.Key
-	// serving has the UIDs of the owners of ready pods.
-	serving map[string]bool
+	// serving has the owners of ready pods.
+	serving map[ownerID]bool
 }
 
 func (c *podScan) visit(r *api.Record) {
@@ -59,7 +59,7 @@ func (c *podScan) visit(r *api.Record) {
 	}
 	if ready {
 		for _, uid := range r.Index.Owners {
-			c.serving[uid] = true
+			c.serving[ownerID{r.Namespace, uid}] = true
 		}
 	}
 	healthy := ready && !anyCrashing(s, status)
@@ -90,11 +90,11 @@ func (c *podScan) serves(workload api.Key) bool {
 	}
 	r, _ := c.search.snap.Get(workload)
 	for set := range c.search.snap.OwnedBy(r.Namespace, r.UID, replicaSets) {
-		if c.serving[set.UID] {
+		if c.serving[ownerID{r.Namespace, set.UID}] {
 			return true
 		}
 	}
-	return c.serving[r.UID]
+	return c.serving[ownerID{r.Namespace, r.UID}]
 }
 
 // statusOf returns a pod with only the status of an encoded pod. Decoding all pods completely would take four

@@ -128,11 +128,13 @@ func (p part) service(container string) projects.Described {
 	return p.services[max(slices.IndexFunc(p.services, func(d projects.Described) bool { return d.Container == container }), 0)]
 }
 
-// NameInProject adds the Compose project and service to the subject of a workload, if it has them.
-func NameInProject(snap *store.Snapshot, subject *wherryv1.Subject, container string) {
-	key := keyOf(podstate.WorkloadResource(subject.GetKind()), subject.GetNamespace(), subject.GetName())
-	p := partOf(snap, projectIn(snap, key.Namespace), key)
+// ContainerSubjects returns a function that gives the subject of a workload's container, with its Compose project and service if it
+// has them.
+func ContainerSubjects(snap *store.Snapshot, kind, namespace, name string) func(container string) *wherryv1.Subject {
+	p := partOf(snap, projectIn(snap, namespace), keyOf(podstate.WorkloadResource(kind), namespace, name))
 	p.services = servicesOf(snap, p.workload)
-	subject.Project = p.project.GetName()
-	subject.Service = p.service(container).Name
+	return func(container string) *wherryv1.Subject {
+		service := p.service(container).Name
+		return &wherryv1.Subject{Kind: kind, Namespace: namespace, Name: name, Project: p.project.GetName(), Service: service}
+	}
 }

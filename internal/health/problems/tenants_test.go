@@ -506,3 +506,15 @@ func TestSharedObjectsDelayNoSearch(t *testing.T) {
 		}
 	}
 }
+
+func TestPodOfAnotherNamespaceServesNoWorkload(t *testing.T) {
+	eve := patchOf(`{eve: {kind: Pod, spec: {nodeName: n2, containers: [{name: c}]},
+		metadata: {name: p, namespace: eve, ownerReferences: [{apiVersion: apps/v1, kind: Deployment, name: web, uid: Deployment/web}]},
+		status: {phase: Running, conditions: [{type: Ready, status: "True"}]}}}`)
+	unpublished := patchOf(`{service: null, ingress: null}`)
+	want := broken(t, cases()["container crashes"], unpublished).Problems(Everything, "shop")
+	got := broken(t, cases()["container crashes"], unpublished, eve).Problems(Everything, "shop")
+	if len(got) != 1 || got[0].Severity != want[0].Severity {
+		t.Errorf("the problems are %v, want %v", got, want)
+	}
+}

@@ -113,6 +113,9 @@ func (l *Link) session(ctx, linkCtx context.Context, addr string) error {
 			return err
 		}
 		silent.Stop() // a slow update must not end the session and its heartbeats
+		if err := se.checkMember(); err != nil { // a member that does not read keeps the writer from checking
+			return err
+		}
 		if err := se.handle(ctx, linkCtx, m); err != nil {
 			return err
 		}
@@ -121,6 +124,14 @@ func (l *Link) session(ctx, linkCtx context.Context, addr string) error {
 			writer.Go(func() { cancel(se.write(ctx)) })
 		}
 	}
+}
+
+// checkMember returns an error if the session's member was removed.
+func (se *session) checkMember() error {
+	if se.l.cfg.Refused == nil {
+		return nil
+	}
+	return se.l.cfg.Refused(se.stream.Context())
 }
 
 func (se *session) hello() error {
@@ -243,11 +254,9 @@ func (se *session) write(ctx context.Context) error {
 	var node *internalv1.NodeStatus
 	for n := uint64(1); ; {
 		batch, wake := se.l.nextBatch(se, sent, &node)
-		if se.l.cfg.Refused != nil {
-			if err := se.l.cfg.Refused(se.stream.Context()); err != nil {
-				se.l.Outbox.unsent(batch)
-				return err
-			}
+		if err := se.checkMember(); err != nil {
+			se.l.Outbox.unsent(batch)
+			return err
 		}
 		for i, m := range batch {
 			if err := se.push(m); err != nil {
