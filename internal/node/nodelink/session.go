@@ -112,7 +112,7 @@ func (l *Link) session(ctx, linkCtx context.Context, addr string) error {
 			}
 			return err
 		}
-		silent.Stop() // a slow update must not end the session and its heartbeats
+		silent.Stop()                            // a slow update must not end the session and its heartbeats
 		if err := se.checkMember(); err != nil { // a member that does not read keeps the writer from checking
 			return err
 		}

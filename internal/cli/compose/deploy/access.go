@@ -54,9 +54,6 @@ func (p *accessPlan) showAccess(ctx context.Context, pending []need) error {
 	if err != nil {
 		return err
 	}
-	if err := p.refuseNewLinks(all); err != nil {
-		return err
-	}
 	return p.show(ctx, all, p.asks() && !p.options.DryRun)
 }
 
@@ -69,7 +66,7 @@ func (p *accessPlan) refuseNewLinks(all []access) error {
 	var refusals Refusals
 	for _, a := range unique(all) {
 		if a.linked && p.needsConsent(a) {
-			refusals.add("%v: a service may have made a symbolic link there; check the path, and then add --yes", a)
+			refusals.add("%v: a service may have made a symbolic link there; run the command once on a terminal, or add --yes", a)
 		}
 	}
 	if len(refusals) > 0 {
@@ -87,11 +84,16 @@ func (p *accessPlan) allowReading(ctx context.Context, sent []*workload) error {
 	if p.record.Last.Directory != p.file.WorkingDir { // any file can take the name of a project that has grants
 		p.record.Granted = nil
 	}
+	return p.show(ctx, p.reading(sent), p.asks())
+}
+
+// reading returns the foreign files that the loader has read, and those that some workloads get, unless they are granted.
+func (p *accessPlan) reading(sent []*workload) []access {
 	all := p.settings()
 	for _, w := range sent {
 		all = append(all, filter.Slice(p.filesSent(w), p.needsConsent)...)
 	}
-	return p.show(ctx, all, p.asks())
+	return all
 }
 
 const everyService = "all services"
@@ -102,6 +104,9 @@ func (p *accessPlan) settings() []access {
 }
 
 func (p *accessPlan) show(ctx context.Context, all []access, ask bool) error {
+	if err := p.refuseNewLinks(all); err != nil {
+		return err
+	}
 	all = filter.Slice(unique(all), func(a access) bool { return !slices.Contains(p.shown, a) })
 	p.shown = append(p.shown, all...)
 	asked := filter.Slice(all, p.needsConsent)

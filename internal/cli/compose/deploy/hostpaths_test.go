@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/cli/compose/project"
 )
 
 const declined = "the answer was not yes"
@@ -206,4 +207,17 @@ func TestHiddenPathKeepsItsBound(t *testing.T) {
 	if got := w.bound(path); got != path {
 		t.Errorf("the bound is %q, want %q", got, path)
 	}
+}
+
+// With --project-directory, a service that mounts the directory does not control the Compose file.
+func TestLinkBesideNoComposeFileIsNotTrusted(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	name := filepath.Join(t.TempDir(), "compose.yaml")
+	w.write(name, mounting("a", "'.:/app'", "./cache:/cache"))
+	w.link("cache", "/")
+	file, err := project.Load(t.Context(), project.Options{Name: w.Name, Files: []string{name}, Directory: w.dir})
+	w.must(err)
+	_, err = w.project().Up(t.Context(), file, UpOptions{})
+	w.refused(err, "a service may have made a symbolic link")
 }

@@ -170,12 +170,15 @@ func (p *plan) check(ctx context.Context, also Refusals) error {
 // askFirst gets the user's consent before any value of the files leaves the process: the search for an image tells its name to a node
 // or a registry, and the checks send Secrets to the API and its webhooks. Until the answer, it only reads the cluster's state.
 func (p *plan) askFirst(ctx context.Context) error {
-	if !p.access.asks() {
+	if p.options.Yes {
 		return nil
 	}
 	p.translate(false)
 	if err := p.changes.arrange(); err != nil {
 		return err
+	}
+	if !p.access.asks() {
+		return p.access.refuseNewLinks(p.access.reading(p.changes.wanted))
 	}
 	if p.options.DryRun {
 		return p.access.allowReading(ctx, p.changes.wanted)

@@ -22,7 +22,8 @@ func (p *accessPlan) localAccess(service, what, path string, at project.Location
 	}
 	expected := p.file.Expected(path)
 	isStream := project.Within(expected, "/proc") // such as /dev/stdin
-	a.linked = !isStream && (at.Resolved != expected || at.Unknown || at.Changed)
+	differs := at.Resolved != expected || at.Unknown || at.Changed
+	a.linked = differs && !isStream
 	switch {
 	case at.Changed:
 		a.once = true

@@ -19,9 +19,10 @@ const (
 )
 
 // Expected returns where an absolute path leads if no service has put a link on its way. It follows only the links in places from
-// which a service would control the project or the machine anyway: directly in the project's directory, in one of its parents, or in a
-// directory of the system.
+// which a service would control the project or the machine anyway: directly in a directory that has both the project and its Compose
+// file below it, or in a directory of the system.
 func (p *Project) Expected(path string) string {
+	file := p.inResolvedHome(p.ComposeFiles[0])
 	links := 0
 	var follow func(path string) string
 	follow = func(path string) string {
@@ -30,7 +31,8 @@ func (p *Project) Expected(path string) string {
 		}
 		dir := follow(filepath.Dir(path))
 		entry := filepath.Join(dir, filepath.Base(path))
-		trusted := Within(p.ResolvedHome, dir) || Within(dir, "/sys") || slices.Contains(systemParents, dir)
+		hasProject := Within(p.ResolvedHome, dir) && Within(file, dir)
+		trusted := hasProject || Within(dir, "/sys") || slices.Contains(systemParents, dir)
 		target, err := os.Readlink(entry)
 		if !trusted || err != nil || links == maxLinks {
 			return entry
@@ -41,13 +43,18 @@ func (p *Project) Expected(path string) string {
 		}
 		return follow(filepath.Join(dir, target))
 	}
-	if rest, inHome := Below(path, p.Home); inHome { // Load has checked the links in that name
-		path = filepath.Join(p.ResolvedHome, rest)
-	}
-	return follow(filepath.Clean(path))
+	return follow(p.inResolvedHome(path))
 }
 
-var systemParents = []string{"/dev", "/etc", "/proc", "/run", "/usr", "/var"}
+// inResolvedHome replaces Home in a path by ResolvedHome. Load has checked the links in that name.
+func (p *Project) inResolvedHome(path string) string {
+	if rest, inHome := Below(path, p.Home); inHome {
+		return filepath.Join(p.ResolvedHome, rest)
+	}
+	return filepath.Clean(path)
+}
+
+var systemParents = []string{"/", "/dev", "/etc", "/proc", "/run", "/usr", "/var"}
 
 // watch notes the directory entries on a path, before the loader opens the path by its name. finish says where the path has led
 // since then. home is the resolved directory of the project.
