@@ -111,6 +111,7 @@ func run(ctx context.Context, c nodeconfig.Config) (err error) {
 		KeepFor:   claims.KeepDeleted,
 	}
 	n := node.New(cfg, parts)
+	parts.Directories.PodsApart = n.PodsApart
 	end, err := c.Shutdown()
 	if err != nil {
 		return err

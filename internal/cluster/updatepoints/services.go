@@ -48,7 +48,9 @@ type description struct {
 
 func (s *service) description() description {
 	d := description{Replicas: 1}
-	_ = json.Unmarshal([]byte(s.GetAnnotations()[projects.ServicesAnnotation]), &d) // `up` refuses a damaged annotation
+	if text := s.GetAnnotations()[projects.ServicesAnnotation]; len(text) <= projects.MaxAnnotationSize {
+		_ = json.Unmarshal([]byte(text), &d) // `up` refuses a damaged annotation
+	}
 	return d
 }
 

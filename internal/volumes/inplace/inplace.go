@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -31,6 +32,9 @@ type Directories struct {
 	Reserved []string
 	// KeepFor is how long a former directory stays. Only the time counts in which the node runs.
 	KeepFor time.Duration
+	// PodsApart returns the UIDs of the pods that cannot reach a directory of the node. It is optional, and keeps such pods from
+	// slowing down the search for a directory's users.
+	PodsApart func() []string
 
 	// changing allows one replacement or sweep of each path.
 	changing keyed.Locks
@@ -126,6 +130,9 @@ func (d *Directories) Inspect(path string, stoppedPods []string) (State, error) 
 	s := State{Mount: mountOf(table, path).Mountpoint, HasData: len(missing) == 0 && hasEntries(nearest)}
 	if s.Room, err = roomOf(nearest); err != nil {
 		return s, err
+	}
+	if d.PodsApart != nil {
+		stoppedPods = slices.Concat(stoppedPods, d.PodsApart())
 	}
 	if err := cmp.Or(d.checkPath(path), checkUnused(table, path, stoppedPods)); err != nil {
 		return s, err

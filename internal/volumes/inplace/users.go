@@ -2,6 +2,7 @@ package inplace
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -56,7 +57,7 @@ type userSearch struct {
 	inside string
 	// stoppedPods has the UIDs of the pods that do not count.
 	stoppedPods []string
-	// aliases has the directory's paths in each mount namespace.
+	// aliases has the directory's paths for each mount namespace and root directory.
 	aliases map[string][]string
 }
 
@@ -92,10 +93,16 @@ func (s userSearch) isStopped(text string) bool {
 // pathsOf returns the paths that the directory has for a process, or else a mount of the directory or of a part of it.
 func (s userSearch) pathsOf(process string) (aliases []string, mountedAt string) {
 	namespace, _ := os.Readlink(beneath.Join(process, "ns", "mnt")) // as readProc
-	if known := s.aliases[namespace]; len(known) > 0 {
+	root, _ := os.Readlink(beneath.Join(process, "root"))
+	view := namespace + root
+	if known, isKnown := s.aliases[view]; isKnown {
 		return known, ""
 	}
-	table, _ := mountinfo.GetMountsFromReader(strings.NewReader(readProc(process, "mountinfo")), nil)
+	table, hasEnded := mountsOf(process)
+	if hasEnded {
+		return nil, ""
+	}
+	s.aliases[view] = nil
 	if s.isStopped(mountOf(table, "/").VFSOptions) { // a probe enters its container's namespace before its cgroup
 		return nil, ""
 	}
@@ -109,8 +116,26 @@ func (s userSearch) pathsOf(process string) (aliases []string, mountedAt string)
 			aliases = append(aliases, rebase(s.inside, m.Root, m.Mountpoint))
 		}
 	}
-	s.aliases[namespace] = aliases
+	s.aliases[view] = aliases
 	return aliases, ""
+}
+
+// maxTable limits the bytes that are read of a process's mount table. A container can move a mount's root to any depth, and so make
+// the table as long as it likes.
+const maxTable = 4 << 20
+
+// mountsOf returns the mount table of a process, up to maxTable or the first line that is too long for the parser.
+func mountsOf(process string) (table []*mountinfo.Info, hasEnded bool) {
+	f, err := os.Open(beneath.Join(process, "mountinfo"))
+	if err != nil {
+		return nil, true
+	}
+	defer f.Close()
+	_, err = mountinfo.GetMountsFromReader(io.LimitReader(f, maxTable), func(m *mountinfo.Info) (skip, stop bool) {
+		table = append(table, m) // the parser returns no mounts with an error
+		return true, false
+	})
+	return table, len(table) == 0 && err == nil
 }
 
 // hasOpen reports whether a process has an open file, a mapping or its working directory in one of some directories.
