@@ -5,6 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -18,10 +19,15 @@ func (r *assignmentCache) podsApart() []string {
 	var uids []string
 	for _, obj := range r.objects {
 		pod, isPod := obj.(*corev1.Pod)
-		if !isPod || pod.Spec.HostPID {
+		if !isPod || pod.Spec.HostPID || len(pod.Spec.EphemeralContainers) > 0 {
 			continue
 		}
-		if !slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return mayBeHostDirectory(r.objects, pod, &v) }) {
+		mounts := podspec.WritableMounts(&pod.Spec) // it has the read-only mounts too
+		reaches := func(v corev1.Volume) bool {
+			_, isMounted := mounts[v.Name]
+			return isMounted && mayBeHostDirectory(r.objects, pod, &v)
+		}
+		if !slices.ContainsFunc(pod.Spec.Volumes, reaches) {
 			uids = append(uids, string(pod.UID))
 		}
 	}

@@ -17,9 +17,14 @@ func TestPodsApart(t *testing.T) {
 	cache := newAssignmentCache("n1", nil)
 	add := func(obj api.Object) { cache.objects[assignment.KeyOf(obj)] = obj }
 	addPod := func(name string, source corev1.VolumeSource) {
+		mounts := []corev1.VolumeMount{{Name: "v", ReadOnly: true}}
+		unused := corev1.Volume{Name: "unused", VolumeSource: corev1.VolumeSource{CSI: &corev1.CSIVolumeSource{Driver: "none"}}}
 		add(&corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, UID: types.UID(name)},
-			Spec:       corev1.PodSpec{Volumes: []corev1.Volume{{Name: "v", VolumeSource: source}}},
+			Spec: corev1.PodSpec{
+				Containers: []corev1.Container{{VolumeMounts: mounts}},
+				Volumes:    []corev1.Volume{{Name: "v", VolumeSource: source}, unused},
+			},
 		})
 	}
 	addPod("scratch", corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}})

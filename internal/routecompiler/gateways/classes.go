@@ -60,8 +60,9 @@ func (c *classSet) read(objects Objects, problems *problemLog) {
 		}
 		c.own = append(c.own, obj)
 		if spec["parametersRef"] != nil {
-			problems.report(obj, routes.Faultf(ReasonIgnored, "spec.parametersRef is ignored, since Wherry has no parameters; remove it"),
-				false)
+			const ignored = "spec.parametersRef is ignored, since Wherry has no parameters, but it keeps Gateways closed that lack its " +
+				"protections; remove it only when all Gateways of the class are accepted"
+			problems.report(obj, routes.Faultf(ReasonIgnored, ignored), false)
 		}
 	}
 	if !c.hasOwn() {
