@@ -206,7 +206,11 @@ func snippetGuards(source, snippet string) (list []guard) {
 		case words[0] == "deny" && len(words) > 1 && words[1] != "all":
 			denied = append(denied, words[1:]...)
 		case words[0] == "deny" && len(allowed) > 0:
-			list = append(list, listGuards(allowList, source, allowed...)...)
+			guards := listGuards(allowList, source, allowed...)
+			if len(guards) == 0 && strings.Contains(snippet, "{") { // the entry that allows all clients may be of another block
+				guards = []guard{{kind: unknown, source: source}}
+			}
+			list = append(list, guards...)
 			allowed = nil
 		default:
 			list = append(list, guardsOrUnknown(source, statement)...)

@@ -247,3 +247,11 @@ func TestFindings(t *testing.T) {
 		{"unread controller", ingress("a", "nginx", "/", ""), NotChecked, "the controller nginx"},
 	})
 }
+
+func TestOpenLocationHidesNoAllowListOfAnother(t *testing.T) {
+	const snippet = "location /hook { allow 0.0.0.0/0; } location /admin { allow 10.1.0.0/16; deny all; }"
+	manifests := annotate(nginxWith("", nginx+"server-snippet: '"+snippet+"', "), "APP", "")
+	if got := lines(t, Open, manifests); len(got) == 0 {
+		t.Error("the Ingress is not listed as open")
+	}
+}
