@@ -248,7 +248,7 @@ func TestFindings(t *testing.T) {
 	})
 }
 
-func TestOpenLocationHidesNoAllowListOfAnother(t *testing.T) {
+func TestAllowListCountsBesideAnOpenLocation(t *testing.T) {
 	const snippet = "location /hook { allow 0.0.0.0/0; } location /admin { allow 10.1.0.0/16; deny all; }"
 	manifests := annotate(nginxWith("", nginx+"server-snippet: '"+snippet+"', "), "APP", "")
 	if got := lines(t, Open, manifests); len(got) == 0 {

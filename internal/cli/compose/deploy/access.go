@@ -66,7 +66,7 @@ func (p *accessPlan) refuseNewLinks(all []access) error {
 	var refusals Refusals
 	for _, a := range unique(all) {
 		if a.linked && p.needsConsent(a) {
-			refusals.add("%v: a service may have made a symbolic link there; run the command once on a terminal, or add --yes", a)
+			refusals.add("%v: a service may have made a symbolic link there; allow it by `up` or `run` on a terminal, or with --yes", a)
 		}
 	}
 	if len(refusals) > 0 {
