@@ -202,7 +202,8 @@ func (p *planner) settle(node string, permits access, pods []*corev1.Pod) {
 	case !at.hasPod() && at.starts && !at.blocked:
 		p.create = append(p.create, node)
 	}
-	if at.starts || at.hasPod() {
+	countsAsSurge := surges && at.running > 1 // until its pods are deleted
+	if at.starts || at.hasPod() || countsAsSurge {
 		p.sites = append(p.sites, at)
 	}
 }

@@ -303,3 +303,16 @@ func TestLongHistoryIsCutAtOnce(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+// The status of a ReplicaSet that was just scaled down may count pods that its controller is about to delete.
+func TestPausedDeploymentKeepsOldPodsUntilTheNewSizeIsObserved(t *testing.T) {
+	d := deploy(5, "5", "0", "b")
+	d.Spec.Paused = true
+	shrinking := made(t, d, "b", 2, 5, 5)
+	shrinking.Generation = 1
+	shrinking.Status.Replicas = 8
+	do, err := plan(state{deployment: d, sets: []*appsv1.ReplicaSet{made(t, d, "a", 1, 1, 1), shrinking}, now: epoch})
+	if got := say(do); err != nil || strings.Contains(got, "a 0") {
+		t.Errorf("the plan is %q, %v; want the old pod to stay", got, err)
+	}
+}

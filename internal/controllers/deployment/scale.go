@@ -82,5 +82,5 @@ func (o *ownedSets) saturated() bool {
 	}
 	want := number(o.d.Spec.Replicas)
 	desired, ok := annotated(o.new, desiredKey)
-	return ok && desired == want && number(o.new.Spec.Replicas) == want && o.new.Status.AvailableReplicas == want
+	return ok && desired == want && number(o.new.Spec.Replicas) == want && lasting(o.new) == want
 }
