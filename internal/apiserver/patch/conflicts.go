@@ -2,6 +2,8 @@ package patch
 
 import (
 	"encoding/json"
+	"strconv"
+	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -13,6 +15,8 @@ const (
 	maxConflictBytes = 16 << 20
 	// pathElementBytes is the size of a fieldpath.PathElement. Each conflict has its own copy of the path.
 	pathElementBytes = 32
+	// maxListedBytes limits the conflicts that an error lists, in its message and again in its causes.
+	maxListedBytes = 256 << 10
 )
 
 // checkConflictSize applies maxConflictBytes to the fields with which an apply by manager can conflict.
@@ -44,7 +48,7 @@ func conflictBytes(e metav1.ManagedFieldsEntry) int64 {
 		}
 		switch key, isKey := token.(string); {
 		case isKey:
-			length = parents[len(parents)-1] + pathElementBytes + len(key)
+			length = parents[len(parents)-1] + pathElementBytes + len(strconv.Quote(key)) // the library quotes the names in a path
 			total += int64(length)
 		case token == json.Delim('{'):
 			parents = append(parents, length)
@@ -52,4 +56,25 @@ func conflictBytes(e metav1.ManagedFieldsEntry) int64 {
 			parents = parents[:len(parents)-1]
 		}
 	}
+}
+
+// firstConflicts shortens the Status of a conflict to the paths that fit into a response. The message still begins with the number
+// of all conflicts.
+func firstConflicts(s metav1.Status) metav1.Status {
+	if s.Reason != metav1.StatusReasonConflict || s.Details == nil || len(s.Message) <= maxListedBytes {
+		return s
+	}
+	s.Message = strings.ToValidUTF8(s.Message[:maxListedBytes], "") + "… (further conflicts are not listed)"
+	details := *s.Details
+	details.Causes = nil
+	length := 0
+	for _, cause := range s.Details.Causes {
+		length += len(cause.Field) + len(cause.Message)
+		if length > maxListedBytes {
+			break
+		}
+		details.Causes = append(details.Causes, cause)
+	}
+	s.Details = &details
+	return s
 }

@@ -257,7 +257,7 @@ func KeepTimes(live, obj api.Object) {
 func applyError(err error) error {
 	var known apierrors.APIStatus
 	if errors.As(err, &known) {
-		return apierr.FromStatus(known.Status())
+		return apierr.FromStatus(firstConflicts(known.Status()))
 	}
 	return apierr.FromStatus(metav1.Status{Status: metav1.StatusFailure, Code: http.StatusInternalServerError, Message: err.Error()})
 }
