@@ -28,6 +28,13 @@ const byteOrderMark = "\ufeff"
 // A group has at most 253 characters, and a version and a kind 63 each.
 const maxListType = 400
 
+// All documents of a manifest together may have maxFactor times its length as JSON, and maxGrowth bytes more. JSON's escapes
+// cause the factor, and aliases the growth. The limit of package safeyaml applies to each document alone.
+const (
+	maxFactor = 6
+	maxGrowth = 8 << 20
+)
+
 // Object is one object of a manifest.
 type Object struct {
 	// Document counts from 1, without the documents that are empty or have only comments. The items of a List have the same number.
@@ -53,10 +60,15 @@ func (o Object) Without(field string) (Object, error) {
 func Parse(manifest []byte) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		next := reader(manifest)
+		left := maxFactor*len(manifest) + maxGrowth
 		for number := 1; ; number++ {
 			text, err := next()
 			if errors.Is(err, io.EOF) {
 				return
+			}
+			left -= len(text)
+			if left < 0 {
+				err = safeyaml.ErrAliases
 			}
 			var objects []Object
 			if err == nil {

@@ -1,9 +1,12 @@
 package documents
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/wherry-project/wherry/internal/base/safeyaml"
 )
 
 func TestParse(t *testing.T) {
@@ -61,5 +64,17 @@ func TestJSON(t *testing.T) {
 		if err != nil || string(o.JSON) != want {
 			t.Errorf("got %s, %v; want %s", o.JSON, err, want)
 		}
+	}
+}
+
+// Each document stays below the limit for aliases, and an empty List has no object that a caller could count.
+func TestAliasesHaveOneLimitForAllDocuments(t *testing.T) {
+	list := "kind: List\nitems: []\na: &a " + strings.Repeat("x", 1000) + "\nb: [" + strings.Repeat("*a,", 200) + "]\n---\n"
+	var got error
+	for _, err := range Parse([]byte(strings.Repeat(list, 100))) {
+		got = err
+	}
+	if !errors.Is(got, safeyaml.ErrAliases) {
+		t.Errorf("got %v, want %v", got, safeyaml.ErrAliases)
 	}
 }
