@@ -126,8 +126,7 @@ func lostMember(s *search, m Member) *Finding {
 		Reason: "MemberLost",
 		Since:  m.Since,
 		Cause:  "it does not answer at " + m.Address + "; " + effect,
-		Advice: "If it is lost for good, run " + remedy.Local("wherry cluster members remove %s", remedy.Machine(m.Name)).Inline() +
-			". Otherwise switch it on, or start its daemon",
+		Advice: switchOn(remedy.Local("wherry cluster members remove %s", remedy.Machine(m.Name)).Inline()),
 		Remedy: remedy.On(m.Name, restartControld),
 		Parent: s.failure(nodeKey(m.Name)),
 	}

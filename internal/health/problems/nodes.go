@@ -44,6 +44,11 @@ func removeNode(n *corev1.Node) string {
 	return remedy.Local("wherry cluster nodes remove %s", remedy.Machine(n.Name)).Inline()
 }
 
+// switchOn returns the advice for a machine that does not answer. The harmless step comes first, because a removal is final.
+func switchOn(removal string) string {
+	return "Switch the machine on, or run " + removal + " if it is lost for good. If it is on, start its daemon"
+}
+
 func awaitedNode(n *corev1.Node) *Finding {
 	return &Finding{
 		Key:    nodeKey(n.Name),
@@ -87,12 +92,11 @@ func downNode(s *search, n *corev1.Node) *Finding {
 		}
 	}
 	return &Finding{
-		Key:    nodeKey(n.Name),
-		Reason: reasonNodeLost,
-		Since:  since,
-		Cause:  "it does not answer: the machine is off or cut off, or noded has stopped",
-		Advice: "If it is lost for good, run " + removeNode(n) + ". " +
-			"Otherwise switch it on, or start its daemon",
+		Key:      nodeKey(n.Name),
+		Reason:   reasonNodeLost,
+		Since:    since,
+		Cause:    "it does not answer: the machine is off or cut off, or noded has stopped",
+		Advice:   switchOn(removeNode(n)),
 		Remedy:   remedy.On(n.Name, "sudo systemctl restart noded"),
 		Critical: true,
 	}
