@@ -24,8 +24,8 @@ func (j Job) Probe(ctx context.Context, node string) Result {
 		onRoot, err := restserver.Server(dir).Check(j.Marker)
 		r.Fail(err)
 		if onRoot {
-			r.Note = dir + " is on the disk of the system, so the backups would be lost with that disk: " +
-				"is another disk not mounted yet?"
+			r.Note = dir + " is on the system disk, so the backups would be lost with that disk; " +
+				"if you meant another disk, check that it is mounted"
 		}
 	}
 	return r
