@@ -16,6 +16,7 @@ LINK = re.compile(r"\]\(([^):#\s]+)(#[^)]*)?\)")
 NAMED_BY_FILE = re.compile(r"\[[\w/-]+\.md\]\(([\w./-]+\.md)")  # such as [backup.md](../guides/backup.md)
 TABLE_ROW = re.compile(r"^ *\|.*", re.M)
 ITEM = re.compile(r"(?:[-*]|\d+\.) +")
+ADD_ENTRY = re.compile(r"this\.add\((\w)\)")
 SPECIALIST_SECTION = re.compile(r"(internals/.*|reference/grpc\.html)#")
 
 
@@ -42,14 +43,30 @@ def on_page_markdown(markdown, page, **_):
 
 
 def on_post_build(config):
-    """Makes the search find the internals and the list of gRPC messages only as whole pages.
-
-    The theme ranks a match in a heading far above any other, so a section such as BackupTask would displace the guides.
-    """
-    file = Path(config["site_dir"]) / "search" / "search_index.json"
+    """Makes the search prefer the guides, and find the internals and the list of gRPC messages only as whole pages."""
+    site = Path(config["site_dir"])
+    file = site / "search" / "search_index.json"
     index = json.loads(file.read_text(encoding="utf-8"))
     index["docs"] = [entry for entry in index["docs"] if not SPECIALIST_SECTION.match(entry["location"])]
+    for entry in index["docs"]:
+        entry["boost"] = search_boost(entry["location"])
     file.write_text(json.dumps(index), encoding="utf-8")
+
+    # Version 8 of the theme, which Debian 12 has, ignores the boost, and has no setting for the weight of headings.
+    for worker in site.glob("assets/javascripts/workers/search.*.min.js"):
+        script = worker.read_text(encoding="utf-8")
+        script = ADD_ENTRY.sub(r"this.add(\1,{boost:\1.boost})", script)
+        script = script.replace('"title",{boost:1e3}', '"title",{boost:5}')
+        worker.write_text(script, encoding="utf-8")
+
+
+def search_boost(location):
+    """Returns the factor for the search score of a page or section."""
+    if location.startswith(("guides/", "reference/faq")):
+        return 2
+    if location.startswith("internals/"):
+        return 0.3
+    return 1
 
 
 def navigation():
