@@ -356,7 +356,12 @@ func TestPlanForClaimsOfOnePod(t *testing.T) {
 		backup("data", "logs"), removed("nodes", "n1"), joined("n3", 90000),
 		edited("nodes", "n3", func(n *corev1.Node) { n.Spec.Taints = []corev1.Taint{{Key: "a", Effect: corev1.TaintEffectNoExecute}} }),
 	)
+	pinnedToN2 := edited("deployments.apps", "db", func(d *appsv1.Deployment) {
+		d.Spec.Template.Spec.NodeSelector = map[string]string{corev1.LabelHostname: "n2"}
+	})
 	checkPlans(t, []planCase{
+		{"the pods have left the node of the trash", all(deployed("data"), trashed("v"), pinnedToN2), claimTo(""),
+			"data=v@n1", "volume move data n2 --evict"},
 		{"room for the present data of both", all(saved, room("n1", 3300)), last, "data=1@n1 replacing logs=2@n1 replacing", ""},
 		{"room for each, but not for both", all(saved, room("n1", 3000)), last, refused, "could not be kept"},
 		{"one claim alone", all(saved, room("n1", 3000)), claimTo(points.LastBackup),

@@ -159,7 +159,7 @@ func checkVersion(p *planner, workload api.Object) error {
 	return nil
 }
 
-// warnOfNodes names the claims whose data return on another node than the other claims of their pods.
+// warnOfNodes names the claims whose data return on another node than their pods need.
 func warnOfNodes(ctx context.Context, p *planner) error {
 	for _, step := range p.plan.Steps {
 		if step.Directory != nil {
@@ -170,6 +170,12 @@ func warnOfNodes(ctx context.Context, p *planner) error {
 			continue
 		} else if err != nil {
 			return err
+		}
+		// A restore of the objects may also change the node of the pods.
+		if node := group.PinnedTo(); !p.revert && node != step.Target.Node && rollback.NodeReady(node, p.State.Lookup) {
+			p.ops.Warn("claim %s returns on node %s, but its pods must run on node %s: afterwards run "+
+				"`wherry -n %s volume move %[1]s %[3]s --evict`", step.Claim, step.Target.Node, node, p.Namespace)
+			continue
 		}
 		siblings, err := p.ops.Siblings(ctx, group)
 		if err != nil {

@@ -52,7 +52,7 @@ func (x nodeFit) volumeRules() []placement.Rules {
 	return rules
 }
 
-// explainSplitClaims names a move that unites the pod's claims. They part when data return from the trash of a former node.
+// explainSplitClaims names a move that unites the pod and its claims. They part when data return from the trash of a former node.
 func (x nodeFit) explainSplitClaims(f *Finding) {
 	nodeOf := func(v *corev1.PersistentVolume) *corev1.Node {
 		return get[*corev1.Node](x.search, nodeKey(claims.Home(v)))
@@ -62,14 +62,15 @@ func (x nodeFit) explainSplitClaims(f *Finding) {
 	})
 	rules := placement.RulesOf(&x.pod.Spec)
 	isAllowed := func(v *corev1.PersistentVolume) bool { return rules.Allow(nodeOf(v)) && x.mayHold(nodeOf(v), movable) }
+	if !slices.ContainsFunc(movable, isAllowed) {
+		x.explainPinnedPod(f, movable)
+		return
+	}
 	i := slices.IndexFunc(movable, func(v *corev1.PersistentVolume) bool { return isAllowed(v) && x.canTake(nodeOf(v), movable) })
 	advice := "Bring the claims together"
 	if i < 0 {
 		i = slices.IndexFunc(movable, isAllowed)
 		advice = "None of these nodes can take all claims now. Make the node schedulable and free space there, then bring them together"
-	}
-	if i < 0 {
-		return
 	}
 	node := claims.Home(movable[i])
 	for _, v := range movable {
@@ -82,6 +83,23 @@ func (x nodeFit) explainSplitClaims(f *Finding) {
 		f.suggest(advice, remedy.Wherry(x.pod.Namespace, "volume move %s %s --evict", remedy.Name(claim), remedy.Machine(node)))
 		return
 	}
+}
+
+// explainPinnedPod names a move to the node that the pod selects by name, as the pods of a Compose project do. Other labels do not
+// count, because a node could set them to attract the data.
+func (x nodeFit) explainPinnedPod(f *Finding, movable []*corev1.PersistentVolume) {
+	n := get[*corev1.Node](x.search, nodeKey(x.pod.Spec.NodeSelector[corev1.LabelHostname]))
+	rules := placement.RulesOf(&x.pod.Spec)
+	if n == nil || len(movable) == 0 || !rules.Allow(n) || !x.mayHold(n, movable) {
+		return
+	}
+	claim := movable[0].Spec.ClaimRef.Name
+	advice := "Move the claim"
+	if !x.canTake(n, movable) {
+		advice = "The node cannot take the claim now. Make the node schedulable and free space there, then move the claim"
+	}
+	f.refine(fmt.Sprintf("it must run on node %s, but its claim %s is on node %s", n.Name, claim, claims.Home(movable[0])), nodeKey(n.Name))
+	f.suggest(advice, remedy.Wherry(x.pod.Namespace, "volume move %s %s --evict", remedy.Name(claim), remedy.Machine(n.Name)))
 }
 
 // mayHold reports whether the administrator trusts a node with the data of the volumes that are on other nodes.

@@ -125,6 +125,9 @@ pod with claims on two nodes:
   claim b: {kind: PersistentVolumeClaim, metadata: {name: b}, spec: {volumeName: b}, status: {phase: Bound}}
   volume b: {kind: PersistentVolume, metadata: {name: b}, spec: {csi: {driver: local.wherry.dev}, nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [n2]}]}]}}, claimRef: {namespace: shop, name: b, uid: PersistentVolumeClaim/b}}}
   pod: {spec: {nodeName: null, volumes: [{name: a, persistentVolumeClaim: {claimName: data}}, {name: b, persistentVolumeClaim: {claimName: b}}]}, status: *unplaced}
+pod pinned to another node than its claim:
+  n2: {metadata: {labels: {kubernetes.io/hostname: n2}}}
+  pod: {spec: {nodeName: null, nodeSelector: {kubernetes.io/hostname: n2}}, status: *unplaced}
 pod without its claim: {claim: null, pod: *pending}
 pod without any node: {n1: null, n2: null, claim: null, pod: {spec: {nodeName: null, volumes: null}, status: *unplaced}}
 pods refused:

@@ -672,4 +672,12 @@ claims on two nodes, of which a class forbids the first:
   like: pod with claims on two nodes
   class: {kind: StorageClass, metadata: {name: trusted}, allowedTopologies: [{matchLabelExpressions: [{key: kubernetes.io/hostname, values: [n2]}]}]}
   volume b: {spec: {storageClassName: trusted}}
+pod pinned to a node that the class of its claim forbids:
+  like: pod pinned to another node than its claim
+  class: {kind: StorageClass, metadata: {name: trusted}, allowedTopologies: [{matchLabelExpressions: [{key: kubernetes.io/hostname, values: [n1]}]}]}
+  volume: {spec: {storageClassName: trusted}}
+pod selects a label that only a node without its claim has:
+  like: pod pinned to another node than its claim
+  n2: {metadata: {labels: {disk: ssd}}}
+  pod: {spec: {nodeSelector: {kubernetes.io/hostname: null, disk: ssd}}}
 claims on two nodes that are both full: {like: pod with claims on two nodes, n1: *noRoom, n2: *noRoom, volume b: *sized}
