@@ -176,8 +176,12 @@ func isDisposable(v *corev1.PersistentVolume) bool {
 	if claim := TemplateOf(v); claim != nil && HasPopulator(claim) { // an application lives on such a clone
 		return false
 	}
+	t := TransferOf(v)
+	if t.PartOf != "" { // a restore brings a deleted claim back from a snapshot as a clone
+		return false
+	}
 	lived := v.DeletionTimestamp.Sub(v.CreationTimestamp.Time)
-	return TransferOf(v).Kind == Clone && lived >= 0 && lived < ProtectFor
+	return t.Kind == Clone && lived >= 0 && lived < ProtectFor
 }
 
 // DescribesDisposable reports whether a Description, as JSON, has the annotation Disposable.

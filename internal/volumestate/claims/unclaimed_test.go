@@ -33,6 +33,7 @@ func TestWhichDataAreDisposable(t *testing.T) {
 	populated.Spec.DataSourceRef = &corev1.TypedObjectReference{APIGroup: new("example.com"), Kind: "Archive", Name: "a"}
 	youngClone := after(Clone)
 	deleted(youngClone, time.Hour)
+	fromSnapshot := with(volume(plain), Transfer{ID: "a", Kind: Clone, PartOf: "r", State: Done})
 	replaced := after(Clone)
 	replaced.Annotations[Replaced] = "true"
 	for _, tt := range []struct {
@@ -48,6 +49,7 @@ func TestWhichDataAreDisposable(t *testing.T) {
 		{"a clone after the clock went back", deleted(after(Clone), -time.Hour), false},
 		{"a young clone that an undelete has replaced", deleted(replaced, time.Hour), false},
 		{"a young clone that a populator has passed on", deleted(WithTemplate(after(Clone), populated), time.Hour), false},
+		{"a claim that has just returned from a snapshot", deleted(fromSnapshot, time.Hour), false},
 		{"a young restore", deleted(after(Restore), time.Hour), false},
 		{"replaced data", Renamed(Description(after(Clone)), ReplacedSuffix), false},
 		{"a second copy", Renamed(volume(plain), ReplicaSuffix), false},
