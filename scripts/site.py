@@ -50,6 +50,8 @@ def on_post_build(config):
     index["docs"] = [entry for entry in index["docs"] if not SPECIALIST_SECTION.match(entry["location"])]
     for entry in index["docs"]:
         entry["boost"] = search_boost(entry["location"])
+        if "#" not in entry["location"]:
+            entry["boost"] /= 2  # the theme doubles a page's score, and hides the sections that score less
     file.write_text(json.dumps(index), encoding="utf-8")
 
     # Version 8 of the theme, which Debian 12 has, ignores the boost, and has no setting for the weight of headings.
