@@ -37,29 +37,22 @@ func (v view) backupVolumes(ctx context.Context, groups ...[]*backupcatalog.Entr
 		return errors.Join(errs...)
 	}
 	node := groups[0][0].Node
-	results := v.send(ctx, node, j)
+	results, images := v.sendBackup(ctx, node, j, slices.Concat(ready...))
 	took := v.clock().Sub(v.now)
 	for i, group := range ready {
 		for k, r := range job.Together(results[:len(group)], len(groups[i])) {
 			age := min(max(r.Age, 0), took) // a node cannot date its backup outside the job
-			g := describeData(v, group[k])
-			g.Time = v.now.Add(took - age)
-			g.Occasion = groups[i][0].Occasion(v.now)
-			errs = append(errs, v.finishBackup(ctx, group[k], r, g, failure(node, r)))
+			e := group[k]
+			g := backupcatalog.Generation{Time: v.now.Add(took - age), Occasion: groups[i][0].Occasion(v.now)}
+			g.Images = images.at(e.Name, g.Time)
+			if e.Directory == nil {
+				g.Stamp = v.stampOf(e.Volume).Generation
+			}
+			errs = append(errs, v.finishBackup(ctx, e, r, g, failure(node, r)))
 		}
 		results = results[len(group):]
 	}
 	return errors.Join(errs...)
-}
-
-// describeData returns what a generation says about the present data of a series.
-func describeData(v view, e *backupcatalog.Entry) backupcatalog.Generation {
-	if e.Directory != nil {
-		return backupcatalog.Generation{Images: hostdirs.ImagesOfPods(e.Directory.Path, e.LocalPods())}
-	}
-	lineage, _ := v.Lineage(v.snap) // without the key, a backup only lacks its images
-	stamp, _ := claims.StampOf(lineage.Key, e.Volume)
-	return backupcatalog.Generation{Stamp: stamp.Generation, Images: stamp.Images}
 }
 
 // prepareVolume is prepare for a volume that has to be fit for a backup.
