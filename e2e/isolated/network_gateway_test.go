@@ -106,14 +106,21 @@ func (m gatewayManual) run(b fixture.GatewayBed, commands string) string {
 	return out
 }
 
-// manifests checks that a manifest that names its file equals the file, and that the API accepts the others.
+// manifests checks that a manifest that names its file equals the file, and that the API accepts the others. The Compose
+// file must yield the allow list that the page promises.
 func (m gatewayManual) manifests(b fixture.GatewayBed) {
 	var others []string
 	for _, block := range codeBlocks(m.text, "yaml") {
 		first, _, _ := strings.Cut(block, "\n")
-		if name, isFile := strings.CutPrefix(first, "# "); !isFile {
+		switch name, isFile := strings.CutPrefix(first, "# "); {
+		case first == "services:":
+			out := b.Wherry(block, "compose", "-p", "wiki", "-f", "-", "convert")
+			if !strings.Contains(out, "allowlist-source-range: 10.99.9.0/24") {
+				b.Errorf("the Compose file yields no allow list:\n%s", out)
+			}
+		case !isFile:
 			others = append(others, block)
-		} else if string(harness.Must(os.ReadFile(filepath.Join(m.dir, name)))(b.T)) != block {
+		case string(harness.Must(os.ReadFile(filepath.Join(m.dir, name)))(b.T)) != block:
 			b.Errorf("the page differs from examples/gateways/%s", name)
 		}
 	}
