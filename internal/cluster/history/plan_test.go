@@ -38,6 +38,8 @@ type planCase struct {
 const (
 	refused = "refused"
 	asks    = "asks"
+	// never precedes words that must not be said.
+	never = "never: "
 )
 
 func claimTo(point string) restoreplan.Request {
@@ -95,7 +97,8 @@ func checkPlans(t *testing.T, cases []planCase) {
 			} else if err != nil {
 				got = refused
 			}
-			if said := fmt.Sprint(plan.Warnings, err); got != tt.want || !strings.Contains(said, tt.says) {
+			words, forbidden := strings.CutPrefix(tt.says, never)
+			if said := fmt.Sprint(plan.Warnings, err); got != tt.want || strings.Contains(said, words) == forbidden {
 				b.Fatalf("got %q, %s; want %q, and the words %q", got, said, tt.want, tt.says)
 			}
 			if plan.Namespace != nil {
@@ -359,9 +362,14 @@ func TestPlanForClaimsOfOnePod(t *testing.T) {
 	pinnedToN2 := edited("deployments.apps", "db", func(d *appsv1.Deployment) {
 		d.Spec.Template.Spec.NodeSelector = map[string]string{corev1.LabelHostname: "n2"}
 	})
+	taintedN2 := edited("nodes", "n2", func(n *corev1.Node) {
+		n.Spec.Taints = []corev1.Taint{{Key: "a", Effect: corev1.TaintEffectNoExecute}}
+	})
 	checkPlans(t, []planCase{
 		{"the pods have left the node of the trash", all(deployed("data"), trashed("v"), pinnedToN2), claimTo(""),
 			"data=v@n1", "volume move data n2 --evict"},
+		{"their new node is tainted", all(deployed("data"), trashed("v"), pinnedToN2, taintedN2), claimTo(""),
+			"data=v@n1", never + "volume move"},
 		{"room for the present data of both", all(saved, room("n1", 3300)), last, "data=1@n1 replacing logs=2@n1 replacing", ""},
 		{"room for each, but not for both", all(saved, room("n1", 3000)), last, refused, "could not be kept"},
 		{"one claim alone", all(saved, room("n1", 3000)), claimTo(points.LastBackup),

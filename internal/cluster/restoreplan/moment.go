@@ -171,8 +171,9 @@ func warnOfNodes(ctx context.Context, p *planner) error {
 		} else if err != nil {
 			return err
 		}
-		// A restore of the objects may also change the node of the pods.
-		if node := group.PinnedTo(); !p.revert && node != step.Target.Node && rollback.NodeReady(node, p.State.Lookup) {
+		// A restore of the objects may also change the node of the pods. A move to a named node ignores its taints.
+		node := group.PinnedTo()
+		if !p.revert && node != step.Target.Node && rollback.NodeReady(node, p.State.Lookup) && !isShunned(p, node) {
 			p.ops.Warn("claim %s returns on node %s, but its pods must run on node %s: afterwards run "+
 				"`wherry -n %s volume move %[1]s %[3]s --evict`", step.Claim, step.Target.Node, node, p.Namespace)
 			continue
