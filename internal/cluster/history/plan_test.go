@@ -359,9 +359,12 @@ func TestPlanForClaimsOfOnePod(t *testing.T) {
 		backup("data", "logs"), removed("nodes", "n1"), joined("n3", 90000),
 		edited("nodes", "n3", func(n *corev1.Node) { n.Spec.Taints = []corev1.Taint{{Key: "a", Effect: corev1.TaintEffectNoExecute}} }),
 	)
-	pinnedToN2 := edited("deployments.apps", "db", func(d *appsv1.Deployment) {
-		d.Spec.Template.Spec.NodeSelector = map[string]string{corev1.LabelHostname: "n2"}
-	})
+	pinnedTo := func(node string) func(*bed) {
+		return edited("deployments.apps", "db", func(d *appsv1.Deployment) {
+			d.Spec.Template.Spec.NodeSelector = map[string]string{corev1.LabelHostname: node}
+		})
+	}
+	pinnedToN2 := pinnedTo("n2")
 	taintedN2 := edited("nodes", "n2", func(n *corev1.Node) {
 		n.Spec.Taints = []corev1.Taint{{Key: "a", Effect: corev1.TaintEffectNoExecute}}
 	})
@@ -370,6 +373,12 @@ func TestPlanForClaimsOfOnePod(t *testing.T) {
 			"data=v@n1", "volume move data n2 --evict"},
 		{"their new node is tainted", all(deployed("data"), trashed("v"), pinnedToN2, taintedN2), claimTo(""),
 			"data=v@n1", never + "volume move"},
+		{"the node of their other claim is tainted", all(bound("logs", "l"), logsOnN2, deployed("data", "logs"), trashed("v"), taintedN2),
+			claimTo(""), "data=v@n1", never + "volume move"},
+		{"the objects return, but the pods keep their node", all(deployed("data"), pinnedTo("n1"), backup("data"), updated, pinnedToN2), last,
+			"data=1@n1 replacing ~login ~db", "volume move data n2 --evict"},
+		{"the objects return without a node", all(deployed("data"), backup("data"), pinnedToN2), last,
+			"data=1@n1 replacing ~db", never + "volume move"},
 		{"room for the present data of both", all(saved, room("n1", 3300)), last, "data=1@n1 replacing logs=2@n1 replacing", ""},
 		{"room for each, but not for both", all(saved, room("n1", 3000)), last, refused, "could not be kept"},
 		{"one claim alone", all(saved, room("n1", 3000)), claimTo(points.LastBackup),

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -165,25 +166,23 @@ func warnOfNodes(ctx context.Context, p *planner) error {
 		if step.Directory != nil {
 			continue
 		}
+		if node := pinnedNode(p, step.Claim); node != step.Target.Node && mayMoveTo(p, node) {
+			p.ops.Warn("claim %s returns on node %s, but its pods must run on node %s: afterwards run "+
+				"`wherry -n %s volume move %[1]s %[3]s --evict`", step.Claim, step.Target.Node, node, p.Namespace)
+			continue
+		}
 		group, err := p.ops.Group(ctx, step.Claim)
 		if _, tooLarge := errors.AsType[*transfers.Refusal](err); tooLarge {
 			continue
 		} else if err != nil {
 			return err
 		}
-		// A restore of the objects may also change the node of the pods. A move to a named node ignores its taints.
-		node := group.PinnedTo()
-		if !p.revert && node != step.Target.Node && rollback.NodeReady(node, p.State.Lookup) && !isShunned(p, node) {
-			p.ops.Warn("claim %s returns on node %s, but its pods must run on node %s: afterwards run "+
-				"`wherry -n %s volume move %[1]s %[3]s --evict`", step.Claim, step.Target.Node, node, p.Namespace)
-			continue
-		}
 		siblings, err := p.ops.Siblings(ctx, group)
 		if err != nil {
 			return err
 		}
 		for _, other := range siblings {
-			if other.Node != step.Target.Node && !claims.Replicated(other.Volume) && rollback.NodeReady(other.Node, p.State.Lookup) {
+			if other.Node != step.Target.Node && !claims.Replicated(other.Volume) && mayMoveTo(p, other.Node) {
 				p.ops.Warn("claim %s returns on node %s, but its pods also need claim %s: afterwards run "+
 					"`wherry -n %s volume move %[1]s %[5]s --evict`",
 					step.Claim, step.Target.Node, other.Claim.Name, p.Namespace, other.Node)
@@ -192,4 +191,20 @@ func warnOfNodes(ctx context.Context, p *planner) error {
 		}
 	}
 	return nil
+}
+
+// pinnedNode returns the node that a workload of a claim selects by name after the restore, or "".
+func pinnedNode(p *planner, claim string) string {
+	for _, workload := range p.workloads() {
+		node := savedobjects.TemplateOf(workload).Spec.NodeSelector[corev1.LabelHostname]
+		if node != "" && savedobjects.Uses(workload, claim) {
+			return node
+		}
+	}
+	return ""
+}
+
+// mayMoveTo reports whether the plan may advise a move to a node. The move itself ignores the taints of a node that a person names.
+func mayMoveTo(p *planner, node string) bool {
+	return rollback.NodeReady(node, p.State.Lookup) && !isShunned(p, node)
 }

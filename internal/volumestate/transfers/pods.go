@@ -34,16 +34,6 @@ type Group struct {
 	Pods []*corev1.Pod
 }
 
-// PinnedTo returns the node that a pod of the group selects by name, or "".
-func (g Group) PinnedTo() string {
-	for _, p := range g.Pods {
-		if node := p.Spec.NodeSelector[corev1.LabelHostname]; node != "" {
-			return node
-		}
-	}
-	return ""
-}
-
 // Together returns the group of a claim. pods and workloads are those of its namespace.
 //
 // Pods may be stopped, or may be about to be replaced by pods with other rules. So the templates of Deployments, StatefulSets and
