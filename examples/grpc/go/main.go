@@ -18,8 +18,10 @@ import (
 // object has the fields of Deployments and pods that the program reads.
 type object struct {
 	Metadata struct{ Name string }
+	Spec     struct{ Replicas int }
 	Status   struct {
 		ObservedGeneration int64
+		AvailableReplicas  int
 		Conditions         []condition
 	}
 }
@@ -51,8 +53,9 @@ func main() {
 	var done, failed bool
 	events := must(resources.Watch(ctx, &api.WatchRequest{Target: at, Format: api.Format_FORMAT_JSON}))
 	for !done && !failed {
-		if s := decode(must(events.Recv()).Object).Status; s.ObservedGeneration >= applied.Generation {
-			done = slices.Contains(s.Conditions, condition{"NewReplicaSetAvailable"})
+		deployment := decode(must(events.Recv()).Object)
+		if s := deployment.Status; s.ObservedGeneration >= applied.Generation {
+			done = slices.Contains(s.Conditions, condition{"NewReplicaSetAvailable"}) && s.AvailableReplicas >= deployment.Spec.Replicas
 			failed = slices.Contains(s.Conditions, condition{"ProgressDeadlineExceeded"})
 		}
 	}

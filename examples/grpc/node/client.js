@@ -34,9 +34,10 @@ async function rollout(resources, { target, generation }) {
   const events = resources.watch({ target, format: 'FORMAT_JSON' })
   try {
     for await (const event of events) {
-      const { observedGeneration = 0, conditions = [] } = JSON.parse(event.object.json).status
+      const { spec, status } = JSON.parse(event.object.json)
+      const { observedGeneration = 0, availableReplicas = 0, conditions = [] } = status
       if (observedGeneration < generation) continue
-      if (conditions.some((c) => c.reason === 'NewReplicaSetAvailable')) return true
+      if (conditions.some((c) => c.reason === 'NewReplicaSetAvailable') && availableReplicas >= spec.replicas) return true
       if (conditions.some((c) => c.reason === 'ProgressDeadlineExceeded')) return false
     }
     throw new Error('the watch has ended')

@@ -55,11 +55,11 @@ class API:
 def rollout(api, applied):
     """Watches a Deployment until its rollout has ended, and reports whether it has succeeded."""
     for event in api.call("Resources/Watch", target=applied.target, format="FORMAT_JSON"):
-        status = json.loads(event.object.json)["status"]
+        spec, status = (json.loads(event.object.json)[part] for part in ("spec", "status"))
         reasons = {condition["reason"] for condition in status.get("conditions", [])}
-        seen = status.get("observedGeneration", 0) >= applied.generation
-        if seen and reasons & {"NewReplicaSetAvailable", "ProgressDeadlineExceeded"}:
-            return "NewReplicaSetAvailable" in reasons
+        ready = "NewReplicaSetAvailable" in reasons and status.get("availableReplicas", 0) >= spec["replicas"]
+        if status.get("observedGeneration", 0) >= applied.generation and (ready or "ProgressDeadlineExceeded" in reasons):
+            return ready
     sys.exit("the watch has ended")
 
 
