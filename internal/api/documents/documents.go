@@ -28,7 +28,7 @@ const byteOrderMark = "\ufeff"
 // A group has at most 253 characters, and a version and a kind 63 each.
 const maxListType = 400
 
-// All documents of a manifest together may have maxFactor times its length as JSON, and maxGrowth bytes more. JSON's escapes
+// As JSON, a manifest may grow to maxFactor times its length plus maxGrowth bytes. JSON's escapes
 // cause the factor, and aliases the growth. The limit of package safeyaml applies to each document alone.
 const (
 	maxFactor = 6

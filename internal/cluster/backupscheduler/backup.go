@@ -45,7 +45,7 @@ func (v view) backupVolumes(ctx context.Context, groups ...[]*backupcatalog.Entr
 			e := group[k]
 			g := backupcatalog.Generation{Time: v.now.Add(took - age), Occasion: groups[i][0].Occasion(v.now)}
 			g.Images = images.at(e.Name, g.Time)
-			if e.Directory == nil {
+			if e.Directory == nil { // the generation at the start: a backup must never outrank a copy with later writes
 				g.Stamp = v.stampOf(e.Volume).Generation
 			}
 			errs = append(errs, v.finishBackup(ctx, e, r, g, failure(node, r)))

@@ -27,8 +27,8 @@ const (
 	UnclaimedAnnotation = LocalDriver + "/unclaimed"
 	// OfPodAnnotation marks the volume of a claim that ends with its pod.
 	OfPodAnnotation = LocalDriver + "/ephemeral"
-	// Disposable marks the description of data in the trash that are never protected: those of an ephemeral volume or of a clone that
-	// has lived less than a day, and the copy that a move has left behind.
+	// Disposable marks the description of data in the trash that are never protected: those of an ephemeral volume, the copy that a
+	// move has left behind, and those of a clone that has lived less than a day, unless a restore has made the clone.
 	Disposable = LocalDriver + "/disposable"
 )
 
