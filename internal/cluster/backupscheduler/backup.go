@@ -37,7 +37,7 @@ func (v view) backupVolumes(ctx context.Context, groups ...[]*backupcatalog.Entr
 		return errors.Join(errs...)
 	}
 	node := groups[0][0].Node
-	results, images := v.sendBackup(ctx, node, j, slices.Concat(ready...))
+	results, images := sendBackup(ctx, v, node, j, slices.Concat(ready...))
 	took := v.clock().Sub(v.now)
 	for i, group := range ready {
 		for k, r := range job.Together(results[:len(group)], len(groups[i])) {
@@ -46,7 +46,7 @@ func (v view) backupVolumes(ctx context.Context, groups ...[]*backupcatalog.Entr
 			g := backupcatalog.Generation{Time: v.now.Add(took - age), Occasion: groups[i][0].Occasion(v.now)}
 			g.Images = images.at(e.Name, g.Time)
 			if e.Directory == nil { // the generation at the start: a backup must never outrank a copy with later writes
-				g.Stamp = v.stampOf(e.Volume).Generation
+				g.Stamp = stampOf(v, e.Volume).Generation
 			}
 			errs = append(errs, v.finishBackup(ctx, e, r, g, failure(node, r)))
 		}

@@ -53,10 +53,10 @@ func (h imageHistory) at(series string, t time.Time) []string {
 }
 
 // sendBackup runs a backup job on a node, and follows the images that run on the data of its entries in the meantime.
-func (v view) sendBackup(ctx context.Context, node string, j job.Job, entries []*backupcatalog.Entry) ([]job.Result, imageHistory) {
+func sendBackup(ctx context.Context, v view, node string, j job.Job, entries []*backupcatalog.Entry) ([]job.Result, imageHistory) {
 	history := imageHistory{}
 	for _, e := range entries {
-		history.add(e.Name, imageChange{images: v.imagesOn(v.snap, e, nil)})
+		history.add(e.Name, imageChange{images: imagesOn(v, v.snap, e, nil)})
 	}
 	done := make(chan []job.Result, 1)
 	go func() { done <- v.send(ctx, node, j) }()
@@ -74,7 +74,7 @@ func (v view) sendBackup(ctx context.Context, node string, j job.Job, entries []
 		now := v.clock()
 		if snap, err := v.Store.Snapshot(ctx, store.At{Level: store.Any}); err == nil { // otherwise the next poll sees the change
 			for _, e := range entries {
-				history.add(e.Name, imageChange{since: lastPoll, images: v.imagesOn(snap, e, history.at(e.Name, now))})
+				history.add(e.Name, imageChange{since: lastPoll, images: imagesOn(v, snap, e, history.at(e.Name, now))})
 			}
 			lastPoll = now
 		}
@@ -85,7 +85,7 @@ func (v view) sendBackup(ctx context.Context, node string, j job.Job, entries []
 }
 
 // imagesOn returns the images that last ran on the data of a series. former has the images that are known from an earlier snapshot.
-func (v view) imagesOn(snap *store.Snapshot, e *backupcatalog.Entry, former []string) []string {
+func imagesOn(v view, snap *store.Snapshot, e *backupcatalog.Entry, former []string) []string {
 	if d := e.Directory; d != nil {
 		pods := backupcatalog.Named(snap, d.Namespace)[backupcatalog.HostPath{Namespace: d.Namespace, Path: d.Path}]
 		pods = filter.Slice(pods, func(pod *corev1.Pod) bool { return pod.Spec.NodeName == e.Node })
@@ -95,11 +95,11 @@ func (v view) imagesOn(snap *store.Snapshot, e *backupcatalog.Entry, former []st
 	if volume == nil || volume.UID != e.Volume.UID {
 		return former
 	}
-	return v.stampOf(volume).Images
+	return stampOf(v, volume).Images
 }
 
 // stampOf returns the stamp of a volume, or the zero stamp if it has no valid stamp.
-func (v view) stampOf(volume *corev1.PersistentVolume) claims.Stamp {
+func stampOf(v view, volume *corev1.PersistentVolume) claims.Stamp {
 	lineage, _ := v.Lineage(v.snap) // without the key, a backup only lacks its images
 	stamp, _ := claims.StampOf(lineage.Key, volume)
 	return stamp
