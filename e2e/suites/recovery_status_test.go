@@ -100,6 +100,13 @@ func TestStatusStorage(t *testing.T) {
 	d.Sh(testbed.Client, isIntact+"; wherry backup now")
 	d.AwaitProblem("", "")
 
+	d.Sh(testbed.Client, "wherry scale deployment/db --replicas=0; wherry wait --timeout=5m --for=delete pod -l app=db")
+	d.Sh("n1", "rm -r /var/volumes/volumes/*")
+	d.Sh(testbed.Client, "wherry scale deployment/db --replicas=1")
+	followRestore(d, "MissingData", "")
+	d.Sh(testbed.Client, isIntact+"; wherry backup now")
+	d.AwaitProblem("", "")
+
 	d.Check(d.Bed.PowerOff(t.Context(), "n1"))
 	d.Prints("wherry -n default restore pvc/data --to last-backup", "wherry cluster nodes remove n1")
 	followRestore(d, "ClaimLost", "")

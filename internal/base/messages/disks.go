@@ -3,6 +3,8 @@ package messages
 import (
 	"strconv"
 	"strings"
+
+	"github.com/wherry-project/wherry/internal/base/lazyregexp"
 )
 
 // MissingDisk is the error about a path whose disk is not mounted.
@@ -39,4 +41,18 @@ func ParseMissingDisk(message string) (MissingDisk, bool) {
 		}
 	}
 	return MissingDisk{}, false
+}
+
+// MissingData begins the error about a volume that has had data, but whose node does not find them.
+const MissingData = "the volume's data are missing on this node"
+
+var missingData = lazyregexp.New(`^MountVolume\.MountDevice failed for volume "([-\w]+)": ` + MissingData)
+
+// ParseMissingData reports whether a pod's message begins with a [MissingData] error, and returns the pod's name for the volume.
+func ParseMissingData(message string) (volume string, missing bool) {
+	match := missingData().FindStringSubmatch(message)
+	if match == nil {
+		return "", false
+	}
+	return match[1], true
 }

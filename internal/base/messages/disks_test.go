@@ -12,3 +12,13 @@ func TestMissingDisk(t *testing.T) {
 		}
 	}
 }
+
+func TestMissingData(t *testing.T) {
+	const message = `MountVolume.MountDevice failed for volume "photos": ` + MissingData + ": check the disk"
+	if got, ok := ParseMissingData(message); got != "photos" || !ok {
+		t.Errorf("got %q, %v; want photos", got, ok)
+	}
+	if got, ok := ParseMissingData("a tenant's text: " + message); ok {
+		t.Errorf("found %q in the middle of a message", got)
+	}
+}

@@ -20,7 +20,7 @@ var harmlessProblem = listed(`MemberLost, MemberDiskFull, MemberDiskSlow, Member
 	UpgradeUnfinished, NodeLost, NodeNotReady, NoNodes, NodeCordoned, DiskPressure, MemoryPressure, PIDPressure, DiskUnwritable
 	VolumeDirMissing, VolumeDirFull, ClockSkew, CrashLoop, OutOfMemory, MissingConfig, Unschedulable
 	WaitingForService, RolledBack, ScaledToZero, NoEndpoints, ClaimArriving, NoBackups, StuckTerminating
-	NoFailover, DiskNotMounted, MachineUnlisted`)
+	NoFailover, DiskNotMounted, MissingData, MachineUnlisted`)
 
 // formatStatus returns the status without remedies, and without the lines of logs that `wherry status` fetches.
 func formatStatus(status *wherryv1.GetStatusResponse) string {

@@ -2,9 +2,11 @@ package problems
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/report/remedy"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // missingDisk returns the finding of a pod that waits for a disk of its node, or nil. message is why the node cannot go on with the pod.
@@ -32,4 +34,23 @@ func (t troubledPod) missingDisk(message string) *Finding {
 	}
 	f.refine(f.Cause, nodeKey(node)) // the remedy names the node
 	return f
+}
+
+// missingData returns the finding of a pod whose claim has no data on its node, or nil. A replaced disk has that effect, and so
+// has a cancelled restore of a deleted claim. message is why the node cannot go on with the pod.
+func (t troubledPod) missingData(message string) *Finding {
+	volume, missing := messages.ParseMissingData(message)
+	uses := claims.OfPod(t.pod)
+	i := slices.IndexFunc(uses, func(u claims.Use) bool { return u.Volume == volume })
+	if !missing || i < 0 {
+		return nil
+	}
+	return &Finding{
+		Key:    t.key,
+		Reason: "MissingData",
+		Since:  t.stuckSince(),
+		Cause:  fmt.Sprintf("its node has no data of claim %s", uses[i].Claim),
+		Advice: "If the node's disk for volumes is not mounted, mount it. Otherwise bring back the newest data",
+		Remedy: undeleteClaim(t.search, claimKey(t.key.Namespace, uses[i].Claim)),
+	}
 }

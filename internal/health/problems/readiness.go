@@ -35,7 +35,7 @@ func (t troubledPod) unready() *Finding {
 	switch c := runningButUnready(t.pod); {
 	case setUp.Message != "":
 		f.Cause = "it does not start: " + messages.WithoutValues(setUp.Message)
-		f = cmp.Or(t.missingDisk(setUp.Message), t.missingConfig(setUp.Message), f)
+		f = cmp.Or(t.missingDisk(setUp.Message), t.missingData(setUp.Message), t.missingConfig(setUp.Message), f)
 		grace = moment
 	case t.unmet(corev1.PodInitialized).Reason == podspec.WaitingForServices:
 		t.explainWait(f)

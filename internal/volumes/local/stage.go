@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
@@ -50,7 +51,7 @@ func (d *Driver) Stage(ctx context.Context, v volumes.Persistent, dir string, _ 
 	// An empty volume must not take the place of lost data. A replicated volume has metadata here, so it has had an image.
 	mustExist := v.HasData || v.Replicated
 	if missing && mustExist {
-		return fmt.Errorf("the volume's data are missing on this node: check that the right disk is mounted for %s (volume-dir). "+
+		return fmt.Errorf(messages.MissingData+": check that the right disk is mounted for %s (volume-dir). "+
 			"`wherry volume list` shows data in the trash or on another node, which `wherry restore` or "+
 			"`wherry volume move` bring back; `wherry history` also shows the backups", d.files.root)
 	}

@@ -128,6 +128,12 @@ pod with claims on two nodes:
 pod pinned to another node than its claim:
   n2: {metadata: {labels: {kubernetes.io/hostname: n2}}}
   pod: {spec: {nodeName: null, nodeSelector: {kubernetes.io/hostname: n2}}, status: *unplaced}
+pod whose claim has no data on its node:
+  pod:
+    status:
+      phase: Pending
+      containerStatuses: null
+      conditions: [{type: PodReadyToStartContainers, status: "False", message: "MountVolume.MountDevice failed for volume \"data\": the volume's data are missing on this node: check the disk"}]
 pod without its claim: {claim: null, pod: *pending}
 pod without any node: {n1: null, n2: null, claim: null, pod: {spec: {nodeName: null, volumes: null}, status: *unplaced}}
 pods refused:

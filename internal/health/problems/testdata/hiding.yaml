@@ -13,7 +13,8 @@
     ClaimDegraded, ClaimPinned, ClaimSuspended, ClaimWaiting, NoFailover, ClaimAwaitsChoice, ClaimAwaitsNode, ClaimOfOtherVersion]
 - why: A pod without its claim does not get as far as its containers.
   shown: *claimDown
-  hidden: [CrashLoop, ImagePull, InvalidConfig, MissingConfig, NodeCordoned, NotReady, NotStarting, OutOfMemory, Unschedulable, WaitingForService]
+  hidden: [CrashLoop, ImagePull, InvalidConfig, MissingConfig, MissingData, NodeCordoned, NotReady, NotStarting, OutOfMemory,
+    Unschedulable, WaitingForService]
 - why: A claim that is being deleted has only that problem.
   shown: [StuckTerminating]
   hidden: [ClaimCannotGrow, ClaimDamaged, ClaimLost, ClaimPending, NoBackups, RestoreFailed, TransferFailed,
