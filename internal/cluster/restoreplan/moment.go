@@ -32,6 +32,7 @@ func checkMoment(ctx context.Context, p *planner) error {
 		return nil
 	}
 	warnOfTimes(p)
+	warnOfUnusedClaims(p)
 	for _, workload := range p.workloads() {
 		warnOfEarlierVersion(p, workload)
 		if !usesRestored(p, workload) && !p.forNamespace() {
@@ -63,6 +64,23 @@ func warnOfTimes(p *planner) {
 	}
 	if later := p.plan.Source.Time.Sub(last.Time); p.revert && later > sameMoment {
 		p.ops.Warn("the objects are %s newer than the data, and may be of another version", duration.HumanDuration(later))
+	}
+}
+
+// warnOfUnusedClaims names the claims that return to a point of their namespace while their workload is missing. Only the workload
+// tells which other claims and directories belong to them. A backup of all claims leaves nothing behind.
+func warnOfUnusedClaims(p *planner) {
+	if !p.forNamespace() || !p.hasMoment() {
+		return
+	}
+	workloads := p.workloads()
+	isPartial := len(p.unrestored()) > 0
+	for _, c := range p.copies {
+		isUsed := slices.ContainsFunc(workloads, func(workload api.Object) bool { return savedobjects.Uses(workload, c.Name()) })
+		if !isUsed && (isPartial || c.Form != points.Backup) {
+			p.ops.Warn("no workload uses %s now, so other data of its application may be of a different moment",
+				hostdirs.Describe(c.Name()))
+		}
 	}
 }
 
