@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/filter"
 )
 
 // state is the input of plan.
@@ -118,6 +119,11 @@ func plan(s state) actions {
 		}
 		if permits.starts || len(pods[n.Name]) > 0 {
 			p.settle(n.Name, permits, pods[n.Name])
+		}
+	}
+	for node, here := range pods {
+		if running := len(filter.Slice(here, podstate.Active)); !exists[node] && running > 1 && p.surges() {
+			p.sites = append(p.sites, &site{node: node, running: running}) // a surge counts until its pods are deleted
 		}
 	}
 	for _, pod := range s.pods {

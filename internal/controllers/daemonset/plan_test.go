@@ -155,6 +155,7 @@ func TestPlan(t *testing.T) {
 		{"maxSurge in percent", "0/50%", "a b c", "a/old ready, b/old ready, c/old ready", "+a +b"},
 		{"surge on a node that loses its pods", "0/1", "unlabelled b", "unlabelled/old ready, unlabelled/new broken, b/old ready",
 			"-unlabelled/old -unlabelled/new"},
+		{"surge on a removed node", "0/1", "b", "a/old ready, a/new broken, b/old ready", ""},
 		{"surge is not ready", "0/1", "a b", "a/old ready, a/new broken, b/old ready", ""},
 		{"surge is ready for too short a time", "0/1", "a b", "a/old ready, a/new fresh, b/old ready", "in 6s"},
 		{"surge is available", "0/1", "a b", "a/old ready, a/new ready, b/old ready", "-a/old"},
