@@ -50,7 +50,7 @@ func (t troubledPod) missingData(message string) *Finding {
 		Reason: "MissingData",
 		Since:  t.stuckSince(),
 		Cause:  fmt.Sprintf("its node has no data of claim %s", uses[i].Claim),
-		Advice: "If the node's disk for volumes is not mounted, mount it. Otherwise bring back the newest data",
+		Advice: "Check that the node has mounted the right disk for volumes. If it has, bring back the newest data",
 		Remedy: undeleteClaim(t.search, claimKey(t.key.Namespace, uses[i].Claim)),
 	}
 }
