@@ -45,7 +45,8 @@ func (v view) backupVolumes(ctx context.Context, groups ...[]*backupcatalog.Entr
 			e := group[k]
 			g := backupcatalog.Generation{Time: v.now.Add(took - age), Occasion: groups[i][0].Occasion(v.now)}
 			g.Images = images.at(e.Name, g.Time)
-			if e.Directory == nil { // the generation at the start: a backup must never outrank a copy with later writes
+			if e.Directory == nil {
+				// The generation is that of the job's start, so that a backup never outranks a copy with later writes.
 				g.Stamp = stampOf(v, e.Volume).Generation
 			}
 			errs = append(errs, v.finishBackup(ctx, e, r, g, failure(node, r)))
