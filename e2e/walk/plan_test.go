@@ -31,7 +31,7 @@ var (
 		" service ", " deployment/") // and those of `compose restore` like those of `restore`
 
 	warnsOfMoment = regexp.MustCompile(`Warning: (?:claim (\S+) of \S+ keeps its present data|the point lacks claim (\S+),|` +
-		`no workload uses claim (\S+) now|` +
+		`no built-in workload uses claim (\S+) now|` +
 		`the claims are of different moments: (\S+) is \S+ older than (\S+)|\S+ writes to (\S+) on its host, which does not return)`)
 	warnsOfVersion = regexp.MustCompile(`Warning: (?:\S+ (?:is of another version|is \S+ older|may return in an earlier version) than ` +
 		`the data|volume \S+ on node \S+ is in no restore point) of (?:claim|directory) (\S+),`)

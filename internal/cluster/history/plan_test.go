@@ -368,7 +368,22 @@ func TestPlanForClaimsOfOnePod(t *testing.T) {
 	taintedN2 := edited("nodes", "n2", func(n *corev1.Node) {
 		n.Spec.Taints = []corev1.Taint{{Key: "a", Effect: corev1.TaintEffectNoExecute}}
 	})
+	const onN2 = "restartPolicy: Never, nodeSelector: {kubernetes.io/hostname: n2}, "
+	failedJobOnN2 := all(applied("jobs.batch", "metadata: {name: migrate}, spec: {template: {spec: {"+onN2+podSpec("data")+"}}}"),
+		edited("jobs.batch", "migrate", func(j *batchv1.Job) {
+			j.Status.Conditions = []batchv1.JobCondition{{Type: batchv1.JobFailed, Status: corev1.ConditionTrue}}
+		}),
+	)
+	finishedPodOnN2 := all(applied("pods", "metadata: {name: migrate}, spec: {"+onN2+podSpec("data")+"}"),
+		edited("pods", "migrate", func(pod *corev1.Pod) { pod.Status.Phase = corev1.PodSucceeded }),
+	)
 	checkPlans(t, []planCase{
+		{"only a failed Job names a node", all(deployed("data"), failedJobOnN2, trashed("v")), claimTo(""),
+			"data=v@n1", never + "volume move"},
+		{"only a finished pod names a node", all(deployed("data"), finishedPodOnN2, trashed("v")), claimTo(""),
+			"data=v@n1", never + "volume move"},
+		{"the pods cannot reach the claim on a tainted node", all(deployed("data"), trashed("v"), pinnedToN2, taintedN2), claimTo(""),
+			"data=v@n1", "its pods must run on node n2"},
 		{"the pods have left the node of the trash", all(deployed("data"), trashed("v"), pinnedToN2), claimTo(""),
 			"data=v@n1", "volume move data n2 --evict"},
 		{"their new node is tainted", all(deployed("data"), trashed("v"), pinnedToN2, taintedN2), claimTo(""),
@@ -386,9 +401,9 @@ func TestPlanForClaimsOfOnePod(t *testing.T) {
 		{"the point lacks one claim", all(bound("logs", "l"), deployed("data", "logs"), backup("logs"), updated), last,
 			"logs=1@n1 replacing ~login ~db", "earlier version than the data of claim data"},
 		{"the point lacks one claim, and their workload is gone", all(bound("logs", "l"), backup("logs")), last,
-			"logs=1@n1 replacing", "no workload uses claim logs now"},
+			"logs=1@n1 replacing", "no built-in workload uses claim logs now"},
 		{"the point has all claims, and their workload is gone", all(bound("logs", "l"), backup("data", "logs")), last,
-			"data=1@n1 replacing logs=2@n1 replacing", never + "no workload"},
+			"data=1@n1 replacing logs=2@n1 replacing", never + "workload uses"},
 		{"no unrelated claim follows to a tainted node", onlyDataTolerates, last, "data=1@n3 logs=2@n2", ""},
 		{"the second follows the first", all(lost, joined("n3", 20001)), last, "data=1@n3 logs=2@n3", ""},
 		{"no node has room for both", all(lost, room("n2", 1500), joined("n3", 1400)), last, "data=1@n2 logs=2@n3", "may be unable to run"},

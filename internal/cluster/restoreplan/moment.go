@@ -8,10 +8,13 @@ import (
 	"strings"
 	"time"
 
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/kinds/batch"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/cluster/savedobjects"
@@ -68,7 +71,7 @@ func warnOfTimes(p *planner) {
 }
 
 // warnOfUnusedClaims names the claims that return to a point of their namespace while their workload is missing. Only the workload
-// tells which other claims and directories belong to them. A backup of all claims leaves nothing behind.
+// tells which other claims and directories belong to them.
 func warnOfUnusedClaims(p *planner) {
 	if !p.forNamespace() || !p.hasMoment() {
 		return
@@ -77,8 +80,9 @@ func warnOfUnusedClaims(p *planner) {
 	isPartial := len(p.unrestored()) > 0
 	for _, c := range p.copies {
 		isUsed := slices.ContainsFunc(workloads, func(workload api.Object) bool { return savedobjects.Uses(workload, c.Name()) })
-		if !isUsed && (isPartial || c.Form != points.Backup) {
-			p.ops.Warn("no workload uses %s now, so other data of its application may be of a different moment",
+		mayLeaveData := isPartial || c.Form != points.Backup // only a backup includes directories
+		if !isUsed && mayLeaveData {
+			p.ops.Warn("no built-in workload uses %s now, so other data of its application may be of a different moment",
 				hostdirs.Describe(c.Name()))
 		}
 	}
@@ -184,9 +188,8 @@ func warnOfNodes(ctx context.Context, p *planner) error {
 		if step.Directory != nil {
 			continue
 		}
-		if node := pinnedNode(p, step.Claim); node != step.Target.Node && mayMoveTo(p, node) {
-			p.ops.Warn("claim %s returns on node %s, but its pods must run on node %s: afterwards run "+
-				"`wherry -n %s volume move %[1]s %[3]s --evict`", step.Claim, step.Target.Node, node, p.Namespace)
+		if node := pinnedNode(p, step.Claim); node != step.Target.Node && rollback.NodeReady(node, p.State.Lookup) {
+			warnOfNode(p, step, node, "must run on node "+node)
 			continue
 		}
 		group, err := p.ops.Group(ctx, step.Claim)
@@ -200,10 +203,8 @@ func warnOfNodes(ctx context.Context, p *planner) error {
 			return err
 		}
 		for _, other := range siblings {
-			if other.Node != step.Target.Node && !claims.Replicated(other.Volume) && mayMoveTo(p, other.Node) {
-				p.ops.Warn("claim %s returns on node %s, but its pods also need claim %s: afterwards run "+
-					"`wherry -n %s volume move %[1]s %[5]s --evict`",
-					step.Claim, step.Target.Node, other.Claim.Name, p.Namespace, other.Node)
+			if other.Node != step.Target.Node && !claims.Replicated(other.Volume) && rollback.NodeReady(other.Node, p.State.Lookup) {
+				warnOfNode(p, step, other.Node, "also need claim "+other.Claim.Name)
 				break
 			}
 		}
@@ -211,18 +212,35 @@ func warnOfNodes(ctx context.Context, p *planner) error {
 	return nil
 }
 
+// warnOfNode says why the pods of a claim need another node. It advises no move to a tainted node, because the move itself ignores
+// the taints of a node that a person names.
+func warnOfNode(p *planner, step restorerecord.Step, node, why string) {
+	advice := fmt.Sprintf("afterwards run `wherry -n %s volume move %s %s --evict`", p.Namespace, step.Claim, node)
+	if isShunned(p, node) {
+		advice = fmt.Sprintf("node %s is tainted, so see `wherry status` afterwards", node)
+	}
+	p.ops.Warn("claim %s returns on node %s, but its pods %s: %s", step.Claim, step.Target.Node, why, advice)
+}
+
 // pinnedNode returns the node that a workload of a claim selects by name after the restore, or "".
 func pinnedNode(p *planner, claim string) string {
 	for _, workload := range p.workloads() {
 		node := savedobjects.TemplateOf(workload).Spec.NodeSelector[corev1.LabelHostname]
-		if node != "" && savedobjects.Uses(workload, claim) {
+		if node != "" && savedobjects.Uses(workload, claim) && !hasFinished(workload) {
 			return node
 		}
 	}
 	return ""
 }
 
-// mayMoveTo reports whether the plan may advise a move to a node. The move itself ignores the taints of a node that a person names.
-func mayMoveTo(p *planner, node string) bool {
-	return rollback.NodeReady(node, p.State.Lookup) && !isShunned(p, node)
+// hasFinished reports whether a workload is a Job or a pod that never runs again.
+func hasFinished(workload api.Object) bool {
+	switch w := workload.(type) {
+	case *batchv1.Job:
+		return batch.Finished(w) != nil
+	case *corev1.Pod:
+		return podstate.TerminalPhase(w.Status.Phase)
+	default:
+		return false
+	}
 }
