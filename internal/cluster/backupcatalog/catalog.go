@@ -223,6 +223,22 @@ func (c *Catalog) Directories() []*Entry {
 // Data returns the entries of the claims and the directories, ordered by name.
 func (c *Catalog) Data() []*Entry { return c.Entries[1:] }
 
+// LastBackup returns when the data of a current entry last got a backup, or zero. Former series count too: those of the same volume,
+// and those of the same claim if an administrator has restored its data. A claim that was only created again has other data.
+func (c *Catalog) LastBackup(e *Entry) time.Time {
+	last := e.Backup.Succeeded
+	if !last.IsZero() {
+		return last
+	}
+	for _, former := range c.Data() {
+		sameName := former.Namespace() == e.Namespace() && former.DataName() == e.DataName()
+		if former.VolumeUID == e.VolumeUID || sameName && e.Chosen {
+			last = wallclock.Later(last, former.Backup.Succeeded)
+		}
+	}
+	return last
+}
+
 // Find returns the entry with a name, or nil.
 func (c *Catalog) Find(name string) *Entry {
 	if i := slices.IndexFunc(c.Entries, func(e *Entry) bool { return e.Name == name }); i >= 0 {

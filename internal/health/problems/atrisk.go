@@ -47,7 +47,7 @@ func claimsAtRisk(s *search) map[string][]claimAtRisk {
 	if catalog, err := s.catalog(); err == nil && catalog != nil { // checkBackups reports the error
 		for _, entry := range catalog.Claims() {
 			if entry.Volume != nil {
-				backups[entry.Volume.Name] = entry.Backup.Succeeded
+				backups[entry.Volume.Name] = catalog.LastBackup(entry)
 			}
 		}
 	}

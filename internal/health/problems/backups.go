@@ -61,8 +61,10 @@ func checkBackups(s *search) {
 func dateBackups(s *search, catalog *backupcatalog.Catalog) {
 	s.LastBackup = catalog.State().Backup.Succeeded
 	for _, entry := range catalog.Data() {
-		switch last := entry.Backup.Succeeded; {
-		case !entry.Current(), entry.OptedOut():
+		if !entry.Current() || entry.OptedOut() {
+			continue
+		}
+		switch last := catalog.LastBackup(entry); {
 		case last.IsZero() && entry.Directory != nil:
 			s.DirectoriesWithoutBackup++
 		case last.IsZero():

@@ -187,6 +187,39 @@ func TestLastBackupIsTheOldest(t *testing.T) {
 	}
 }
 
+// The undo of a restore gives a claim a new volume, and so a new series. A restore still uses the backups of the former series.
+func TestLastBackupIncludesFormerSeries(t *testing.T) {
+	tests := []struct {
+		name, formerClaim, formerVolume string
+		chosen                          bool
+		want                            string
+	}{
+		{"the data were restored", "data", "former", true, "backup 6h ago"},
+		{"the volume continues in a new series", "data", "PersistentVolume/v", false, "backup 6h ago"},
+		{"the claim was created again", "data", "former", false, "no backup"},
+		{"only another claim has a backup", "logs", "former", true, "no backup"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			former := patch{
+				"name":      "former",
+				"volumeUID": tt.formerVolume,
+				"closed":    true,
+				"claim":     patch{"metadata": patch{"namespace": "shop", "name": tt.formerClaim}},
+				"backup":    patch{"succeeded": noon.Add(-6 * time.Hour)},
+			}
+			backups := patch{"settings": nil, "directory": former, "series": patch{"claim": patch{"chosen": tt.chosen}}}
+			r := broken(t, cases()["node lost"], backups)
+			if hasNone := tt.want == "no backup"; (r.ClaimsWithoutBackup == 1) != hasNone {
+				t.Errorf("%d claims have no backup, want the claim to have %s", r.ClaimsWithoutBackup, tt.want)
+			}
+			if got := r.of[nodeKey("n1")][0].Cause; !strings.Contains(got, "claim shop/data ("+tt.want+")") {
+				t.Errorf("the cause lacks %q: %s", tt.want, got)
+			}
+		})
+	}
+}
+
 func TestLastBackupIncludesDirectories(t *testing.T) {
 	fault := readYAML[map[string]patch]("edges.yaml")["directory whose backup and drill fail"]
 	if r := broken(t, fault); r.DirectoriesWithoutBackup != 1 || r.ClaimsWithoutBackup != 0 {
