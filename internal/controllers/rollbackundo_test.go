@@ -123,3 +123,34 @@ func (w *rollbackCluster) lastRan(claim, entry string) {
 		must(w.api.As(volumestamp.Identity.User).Update(w.t.Context(), claims.WithHold(w.volumeOf(claim), hold)))
 	})
 }
+
+// Two reverted commits skip a version, and so does `rollout undo` after a restore has reordered the revisions.
+func TestReturnToAnEarlierVersionWaits(t *testing.T) {
+	withBothKinds(t, func(w *rollbackCluster) {
+		for _, image := range []string{"good:2", "good:3", "good:4"} {
+			w.update(image)
+		}
+		for _, image := range []string{"good:1", "good:2", "good:3"} {
+			w.update(image)
+			w.wantPods("good:4")
+			w.wantRecord(`"downgrade":true`)
+		}
+	})
+}
+
+// A person has returned to the first version, as a restore does. The second version is then an update again.
+func TestUpdateFromAnEarlierVersion(t *testing.T) {
+	withBothKinds(t, func(w *rollbackCluster) {
+		for _, image := range []string{"good:2", "good:3", "good:4", "good:1"} {
+			w.update(image)
+		}
+		w.wantRecord(`"downgrade":true`)
+		w.downgrades = true
+		w.request(rollback.Proceed, w.record().Delay.Revision)
+		w.run(10 * time.Second)
+		for _, image := range []string{"good:2", "good:3"} {
+			w.update(image)
+			w.wantPods(image)
+		}
+	})
+}

@@ -27,6 +27,7 @@ func (p *planner) stepIdle() {
 		return // the snapshots do not expire
 	default:
 		u := &rollback.Update{ID: p.seen.id, From: r.Current, To: p.seen.wanted, Began: p.seen.state.Revision()}
+		u.Earlier = p.seen.predecessors(*r)
 		if p.stopNext(u) {
 			r.Update = u
 		}

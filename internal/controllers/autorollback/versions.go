@@ -1,14 +1,35 @@
 package autorollback
 
-import "github.com/wherry-project/wherry/internal/volumestate/rollback"
+import (
+	"slices"
 
-// downgrades reports whether the template would put the old version of an update on the new version's data.
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
+)
+
+// maxEarlier limits Update.Earlier. It is the default revisionHistoryLimit, beyond which a revision has no template to compare.
+const maxEarlier = 10
+
+// downgrades reports whether the template would put the old version of an update, or an earlier version, on the new version's data.
 func (o *observation) downgrades(r rollback.Record) bool {
 	u := r.Update
 	if len(u.Snapshots()) > 0 && len(u.Started) > 0 && rollback.Downgrades(o.template(u.To), o.Template, o.template(u.From)) {
 		return true
 	}
-	return len(r.Last.Snapshots()) > 0 && rollback.Downgrades(o.template(r.Current), o.Template, o.template(r.Last.From))
+	if len(r.Last.Snapshots()) == 0 {
+		return false
+	}
+	returnsTo := func(old string) bool { return rollback.Downgrades(o.template(r.Current), o.Template, o.template(old)) }
+	return returnsTo(r.Last.From) || slices.ContainsFunc(o.predecessors(r), returnsTo)
+}
+
+// predecessors returns the revisions that ran on the data before the current revision, the oldest first. They are unknown once the
+// snapshots of the last update are gone, and while a restore or a person has chosen another version than that update's.
+func (o *observation) predecessors(r rollback.Record) []string {
+	if r.Last == nil || !o.same(r, r.Current, r.Last.To) {
+		return nil
+	}
+	all := append(slices.Clone(r.Last.Earlier), r.Last.From)
+	return all[max(len(all)-maxEarlier, 0):]
 }
 
 // same reports whether two revisions are the same version. With data, a restart is no new version.

@@ -87,6 +87,8 @@ type Update struct {
 	From  string `json:"from"`
 	To    string `json:"to"`
 	Phase Phase  `json:"phase"`
+	// Earlier lists the revisions that ran on the data before From, the oldest first. Only records with data use it.
+	Earlier []string `json:"earlier,omitempty"`
 	// Began is the revision of the cluster's state at which the update began. Only records with data use it.
 	Began uint64 `json:"began,omitempty"`
 	// Since is when the phase began. In Running it is the start of the progress deadline, or zero while no pod is awaited.
