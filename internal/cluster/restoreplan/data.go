@@ -277,7 +277,8 @@ func checkTrash(ctx context.Context, p *planner, step restorerecord.Step) error 
 		return err
 	}
 	return transfers.Refuse(transfers.NoRoom, "the present data of claim %s would be lost, because node %s does not keep "+
-		"deleted data (%s): choose another name with --as, or delete the claim first", step.Claim, claims.Home(pv), why)
+		"deleted data (%s): remove that cause, restore under another name with --as, or delete the claim and its data first",
+		step.Claim, claims.Home(pv), why)
 }
 
 // checkRoom refuses a plan unless each node has room for all the data that move to its trash.

@@ -1,6 +1,7 @@
 package restoreplan
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -23,8 +24,9 @@ func planUndelete(ctx context.Context, p *planner, step *restorerecord.Step) err
 	if err != nil {
 		return err
 	}
-	if namespace, _ := data.Claim(); namespace != "" && namespace != p.Namespace {
-		p.ops.Warn("volume %s on node %s belonged to namespace %s", data.Name, data.Node, namespace)
+	owner, _ := data.Claim()
+	if owner != "" && owner != p.Namespace {
+		p.ops.Warn("volume %s on node %s belonged to namespace %s", data.Name, data.Node, owner)
 	}
 	if p.Node != "" && p.Node != data.Node {
 		p.ops.Warn("claim %s goes to node %s, which has its data: `wherry volume move` can move it afterwards", step.Claim, data.Node)
@@ -41,8 +43,10 @@ func planUndelete(ctx context.Context, p *planner, step *restorerecord.Step) err
 		return nil
 	}
 	if other, err := p.ops.Volume(ctx, data.Name); err == nil && !data.Released && !transfers.AwaitsOnlyReplicas(other) {
-		return transfers.Refuse(transfers.Busy, "the name %s is in use on node %s: `wherry volume purge -n NAMESPACE %[1]s@%[3]s` "+
-			"moves retained data to the trash, where they get a name of their own", data.Name, claims.Home(other), data.Node)
+		return transfers.Refuse(transfers.Busy, "the name %s is in use on node %s: `wherry volume purge -n %[4]s %[1]s@%[3]s` "+
+			"moves retained data to the trash, where they get a name of their own, and stay for up to seven days. "+
+			"Then restore them at once under the name that `wherry volume list -A` shows",
+			data.Name, claims.Home(other), data.Node, cmp.Or(owner, p.Namespace))
 	}
 	step.Target = transfers.Target{Node: data.Node}
 	stamp := claims.ParseStamp(step.Copy.Stamp) // verified with its copy; zero if a person has named the volume
