@@ -31,6 +31,8 @@ func (c *clusterCommands) nodesRemove() *cobra.Command {
 		Long: "Remove a node from the cluster permanently: its certificate is no longer accepted, its " +
 			"connection is closed, and its Node object and its pods are deleted. Drain it first if it " +
 			"still works. The command names the claims whose data stay behind on it.\n\n" +
+			"A machine that knows a valid join token can join again. If you distrust the machine, first delete the tokens " +
+			"that `wherry cluster token list` shows.\n\n" +
 			"`wherry delete node` deletes only the Node object: the machine is still trusted, and " +
 			"registers again as soon as it can.",
 		Example: "  # Decommission n3\n" +
