@@ -58,7 +58,7 @@ func (p *planner) outcome(pod *corev1.Pod) outcome {
 		return running
 	case p.indexed() && !p.valid(indexOf(pod)):
 		return ignored
-	case pod.Status.Phase == corev1.PodSucceeded && pod.DeletionTimestamp != nil && p.job.Annotations[jobs.ReplaceDeletedPods] == "true":
+	case pod.Status.Phase == corev1.PodSucceeded && wasStopped(p.job, pod):
 		return ignored
 	case pod.Status.Phase == corev1.PodSucceeded:
 		return succeeded
@@ -67,6 +67,11 @@ func (p *planner) outcome(pod *corev1.Pod) outcome {
 		return ignored
 	}
 	return failed
+}
+
+// wasStopped reports whether a pod of a server was deleted, so that its exit code says nothing about the server.
+func wasStopped(job *batchv1.Job, pod *corev1.Pod) bool {
+	return pod.DeletionTimestamp != nil && job.Annotations[jobs.ReplaceDeletedPods] == "true"
 }
 
 // hasFailed reports whether a pod counts as failed. A terminating pod counts as
@@ -172,7 +177,9 @@ func (p *planner) record(result *batchv1.JobCondition) {
 		if is == running || p.recorded[pod.UID] {
 			continue
 		}
-		ended = append(ended, pod)
+		if !wasStopped(p.job, pod) {
+			ended = append(ended, pod)
+		}
 		switch {
 		case is == succeeded && !p.indexed():
 			uncounted.Succeeded = append(uncounted.Succeeded, pod.UID)

@@ -117,7 +117,7 @@ func (c *controller) failures(key reconcile.Key, s *workload.Sync[*batchv1.Job])
 	}
 	var ended []*corev1.Pod
 	for _, p := range s.Pods {
-		if podstate.Done(p) && !tracked(p) {
+		if podstate.Done(p) && !tracked(p) && !wasStopped(s.Object, p) {
 			ended = append(ended, p)
 		}
 	}

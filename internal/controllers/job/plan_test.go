@@ -157,6 +157,24 @@ func TestDrainEndsNoServer(t *testing.T) {
 	}
 }
 
+// TestStoppedServerGetsNoBackoff has a server that SIGTERM kills. A server never succeeds, so its back-off would only grow.
+func TestStoppedServerGetsNoBackoff(t *testing.T) {
+	for _, tt := range []struct {
+		annotation, pods string
+		failures         int
+	}{
+		{"true", "a Failed deleted=1", 0},
+		{"true", "a Failed", 1},
+		{"", "a Failed deleted=1", 1},
+	} {
+		j := jobOf(t, "{podReplacementPolicy: Failed}", "{}")
+		j.Annotations = map[string]string{jobs.ReplaceDeletedPods: tt.annotation}
+		if got := plan(state{job: j, pods: podsOf(t, tt.pods), now: epoch}).failures.n; got != tt.failures {
+			t.Errorf("%s, with the annotation %q: the back-off counts %d failures, want %d", tt.pods, tt.annotation, got, tt.failures)
+		}
+	}
+}
+
 func TestPlan(t *testing.T) {
 	const (
 		reached = "Reached expected number of succeeded pods"
