@@ -134,6 +134,19 @@ func TestReturnToAnEarlierVersionWaits(t *testing.T) {
 			w.update(image)
 			w.wantPods("good:4")
 			w.wantRecord(`"downgrade":true`)
+			if got, want := w.record().Delay.Earlier, image != "good:3"; got != want {
+				w.t.Errorf("with %s, Delay.Earlier is %v, want %v", image, got, want)
+			}
+		}
+	})
+}
+
+func TestReturnToEarlierSettingsIsAnUpdate(t *testing.T) {
+	withBothKinds(t, func(w *rollbackCluster) {
+		for _, level := range []string{"info", "debug", "warn", "info"} {
+			w.edit(func(app rollback.Workload) { app.Template.Spec.Containers[0].Args = []string{level} })
+			w.run(pastDeadline)
+			w.want("good:1", rollback.Complete, "v1")
 		}
 	})
 }

@@ -211,4 +211,5 @@ func (p *planner) delay(problem string) {
 func (p *planner) delayDowngrade() {
 	p.delay("its template has returned to the old version, but the new version may have changed the data")
 	p.next.record.Delay.Downgrade = true
+	p.next.record.Delay.Earlier = !p.seen.returnsToOld(p.next.record)
 }

@@ -3,23 +3,34 @@ package autorollback
 import (
 	"slices"
 
+	"github.com/wherry-project/wherry/internal/api/projects"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // maxEarlier limits Update.Earlier. It is the default revisionHistoryLimit, beyond which a revision has no template to compare.
 const maxEarlier = 10
 
-// downgrades reports whether the template would put the old version of an update, or an earlier version, on the new version's data.
+// downgrades reports whether the template would put an older version on a newer version's data.
 func (o *observation) downgrades(r rollback.Record) bool {
+	return o.returnsToOld(r) || o.returnsToEarlier(r)
+}
+
+// returnsToOld reports whether the template is the old version of an update whose snapshots exist.
+func (o *observation) returnsToOld(r rollback.Record) bool {
 	u := r.Update
 	if len(u.Snapshots()) > 0 && len(u.Started) > 0 && rollback.Downgrades(o.template(u.To), o.Template, o.template(u.From)) {
 		return true
 	}
-	if len(r.Last.Snapshots()) == 0 {
-		return false
+	return len(r.Last.Snapshots()) > 0 && rollback.Downgrades(o.template(r.Current), o.Template, o.template(r.Last.From))
+}
+
+// returnsToEarlier reports whether the template has the images of a predecessor. A return to earlier settings alone is an update.
+func (o *observation) returnsToEarlier(r rollback.Record) bool {
+	hasImages := func(revision string) bool {
+		t := o.template(revision)
+		return t != nil && projects.VersionOf(t) == projects.VersionOf(o.Template)
 	}
-	returnsTo := func(old string) bool { return rollback.Downgrades(o.template(r.Current), o.Template, o.template(old)) }
-	return returnsTo(r.Last.From) || slices.ContainsFunc(o.predecessors(r), returnsTo)
+	return len(r.Last.Snapshots()) > 0 && !hasImages(r.Current) && slices.ContainsFunc(o.predecessors(r), hasImages)
 }
 
 // predecessors returns the revisions that ran on the data before the current revision, the oldest first. They are unknown once the

@@ -157,7 +157,7 @@ func TestDrainEndsNoServer(t *testing.T) {
 	}
 }
 
-// TestStoppedServerGetsNoBackoff has a server that SIGTERM kills. A server never succeeds, so its back-off would only grow.
+// TestStoppedServerGetsNoBackoff has a server that SIGTERM kills. No success would ever reset its back-off.
 func TestStoppedServerGetsNoBackoff(t *testing.T) {
 	for _, tt := range []struct {
 		annotation, pods string

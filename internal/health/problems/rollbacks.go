@@ -104,6 +104,9 @@ func reportDelay(s *search, w rollback.Workload, r rollback.Record) {
 		where = inDirectory
 	}
 	switch {
+	case d.Earlier:
+		f.Cause = clip(f.Cause + ". No snapshot has that version's data, but a backup may")
+		f.suggest(reapply+". Only if the old version can read the new data"+where, proceed)
 	case d.Downgrade:
 		if err := w.CheckUndo(r, s.snap); err != nil {
 			f.Cause = clip(f.Cause + ". The old data cannot return, because " + err.Error())

@@ -15,6 +15,8 @@ func TestUndoIsAdvisedOnlyIfItWorks(t *testing.T) {
 "phase": "Running", "overdue": true, "obstacle": "a pod was Ready", "started": [0], "volumes": [%s]}}`
 		reverted = `{"data": true, "current": "web-1", "pinned": true, "delay": {"revision": "web-0", "downgrade": true},
 "last": {"id": "u", "from": "web-1", "to": "web-2", "started": [0], "volumes": [%s]}}`
+		earlier = `{"data": true, "current": "web-2", "pinned": true, "delay": {"revision": "web-0", "downgrade": true, "earlier": true},
+"last": {"id": "u", "from": "web-1", "to": "web-2", "started": [0], "volumes": [%s]}}`
 		undeleted = `{"claim": "data", "name": "former", "snapshot": "s", "content": "c"}`
 		lost      = "cannot return, because claim data has lost the volume"
 		undo      = "restore deployment/web --to before-update"
@@ -24,6 +26,7 @@ func TestUndoIsAdvisedOnlyIfItWorks(t *testing.T) {
 		{"a failed update after an undelete", failed, undeleted, lost, "describe deployment/web"},
 		{"a reverted template", reverted, "", "is not in effect", undo},
 		{"a reverted template after an undelete", reverted, undeleted, lost, "rollback-request=proceed:web-0"},
+		{"a template from before the update", earlier, "", "No snapshot has that version's data", "rollback-request=proceed:web-0"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var fault patch

@@ -139,6 +139,8 @@ type Delay struct {
 	Since    time.Time `json:"since"`
 	// Downgrade means that the revision is the old version, and the data are the new version's.
 	Downgrade bool `json:"downgrade,omitempty"`
+	// Earlier means that the downgrade is to a version in Update.Earlier, whose data no snapshot has.
+	Earlier bool `json:"earlier,omitempty"`
 	// Outages counts how often the pods were stopped in vain. After an outage, the next attempt is at Retry; zero means never.
 	Outages int       `json:"outages,omitempty"`
 	Retry   time.Time `json:"retry,omitzero"`
