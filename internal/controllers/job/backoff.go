@@ -3,10 +3,12 @@ package job
 import (
 	"time"
 
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/base/seconds"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
@@ -33,8 +35,9 @@ func (f failures) pause(now time.Time) time.Duration {
 	return max(0, f.last.Add(pause).Sub(now))
 }
 
-// after returns f updated with more pods that have ended.
-func (f failures) after(ended []*corev1.Pod) failures {
+// after returns f updated with more pods of a job that have ended. A stopped server neither adds to the failures nor resets them.
+func (f failures) after(job *batchv1.Job, ended []*corev1.Pod) failures {
+	ended = filter.Slice(ended, func(p *corev1.Pod) bool { return !wasStopped(job, p) })
 	var success time.Time
 	for _, p := range ended {
 		if p.Status.Phase == corev1.PodSucceeded {

@@ -177,9 +177,7 @@ func (p *planner) record(result *batchv1.JobCondition) {
 		if is == running || p.recorded[pod.UID] {
 			continue
 		}
-		if !wasStopped(p.job, pod) {
-			ended = append(ended, pod)
-		}
+		ended = append(ended, pod)
 		switch {
 		case is == succeeded && !p.indexed():
 			uncounted.Succeeded = append(uncounted.Succeeded, pod.UID)
@@ -190,7 +188,7 @@ func (p *planner) record(result *batchv1.JobCondition) {
 	if wallclock.Ahead(p.before.last, p.now) { // the date would hide those of all later failures
 		p.before.last = time.Time{}
 	}
-	p.do.failures = p.before.after(ended)
+	p.do.failures = p.before.after(p.job, ended)
 	if !p.indexed() {
 		return
 	}

@@ -117,11 +117,11 @@ func (c *controller) failures(key reconcile.Key, s *workload.Sync[*batchv1.Job])
 	}
 	var ended []*corev1.Pod
 	for _, p := range s.Pods {
-		if podstate.Done(p) && !tracked(p) && !wasStopped(s.Object, p) {
+		if podstate.Done(p) && !tracked(p) {
 			ended = append(ended, p)
 		}
 	}
-	return failures{}.after(ended)
+	return failures{}.after(s.Object, ended)
 }
 
 // change deletes and creates pods.
