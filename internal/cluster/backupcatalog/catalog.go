@@ -231,8 +231,8 @@ func (c *Catalog) LastBackup(e *Entry) time.Time {
 		return last
 	}
 	for _, former := range c.Data() {
-		sameName := former.Namespace() == e.Namespace() && former.DataName() == e.DataName()
-		if former.VolumeUID == e.VolumeUID || sameName && e.Chosen {
+		restoredNamesake := e.Chosen && former.Namespace() == e.Namespace() && former.DataName() == e.DataName()
+		if former.VolumeUID == e.VolumeUID || restoredNamesake {
 			last = wallclock.Later(last, former.Backup.Succeeded)
 		}
 	}
