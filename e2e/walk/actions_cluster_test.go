@@ -6,6 +6,9 @@ import (
 	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/wherry-project/wherry/e2e/harness"
 	"github.com/wherry-project/wherry/internal/testbed"
 )
@@ -25,6 +28,7 @@ func (u *call) chooseNode() string {
 
 func drain(u *call) {
 	node := u.chooseNode()
+	u.cluster.drained.Store(node, true)
 	u.shell("wherry drain %s --ignore-daemonsets --timeout 30s", node)
 	u.round.afterFaults(func(u *call) { u.must(u.shell("wherry uncordon %s", node)) })
 }
@@ -109,6 +113,26 @@ func restoreState(u *call) {
 	u.do("start "+first, c.bed.Start(c.t.Context(), first, ""))
 	for _, member := range c.members[1:] {
 		u.rejoin(member, first)
+	}
+	u.endRestoredDrains()
+}
+
+// endRestoredDrains uncordons the nodes that are cordoned again because a backup has saved the state during their drain.
+func (u *call) endRestoredDrains() {
+	c := u.cluster
+	var nodes *corev1.NodeList
+	err := c.await(harness.Patience, func() (err error) {
+		nodes, err = c.kube.CoreV1().Nodes().List(c.t.Context(), metav1.ListOptions{})
+		return err
+	})
+	if err != nil {
+		u.fail(checkRemedies, "the cluster does not come back: %v", err)
+		return
+	}
+	for _, node := range nodes.Items {
+		if _, drained := c.drained.Load(node.Name); drained && node.Spec.Unschedulable {
+			u.must(u.shell("wherry uncordon %s", node.Name))
+		}
 	}
 }
 

@@ -69,6 +69,8 @@ type cluster struct {
 	registry *testimage.Registry
 	// roots has the last result of root for each node.
 	roots sync.Map
+	// drained has the names of the nodes that the walk has ever drained.
+	drained sync.Map
 
 	mu    sync.Mutex
 	nodes []string
