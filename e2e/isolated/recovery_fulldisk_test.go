@@ -108,6 +108,8 @@ func TestFullAndFailingDisk(t *testing.T) {
 		awaitExec(pod)
 	}
 	wherry("exec", "kept", "--", "sh", "-c", "echo before >/data/file")
+	// A node with a full disk removes an empty volume from its trash by itself, and would leave nothing to purge.
+	wherry("exec", "gone", "--", "sh", "-c", "echo unwanted >/data/file && sync /data/file /data")
 	awaitDiskCondition(d, "DiskWritable")
 
 	stopMember, stopNode := fillDisk(d, "c1"), fillDisk(d, "n1")
