@@ -115,6 +115,9 @@ func (u *call) shell(format string, args ...any) result {
 // offeredCommand matches the command for one answer to a question, which is printed if there is no terminal.
 var offeredCommand = regexp.MustCompile(`(?m)^  (wherry .* --to \S+)   # `)
 
+// lostLabel matches the command that `wherry compose` offers after a restore has created the namespace without its labels.
+var lostLabel = regexp.MustCompile("lacks the project's label.*`(wherry label namespace [^`]+)`")
+
 // answer returns the command that answers the questions of a command, or "".
 func (u *call) answer(r result) string {
 	if r.ok() {
@@ -128,6 +131,9 @@ func (u *call) answer(r result) string {
 	}
 	if isComposeUp(r.line) && strings.Contains(r.stderr, "a way back by --no-restore-point") && !u.isIdeal() {
 		return r.line + " --no-restore-point"
+	}
+	if label := lostLabel.FindStringSubmatch(r.stderr); label != nil {
+		return label[1] + " && " + r.line
 	}
 	if offers := captured(offeredCommand, r.stderr); len(offers) > 0 {
 		return u.chooseAmong("answer", offers)

@@ -58,6 +58,26 @@ func TestDeletedNamespaceStartsNoEmptyVolume(t *testing.T) {
 	w.up(database("data:/d"), UpOptions{}) // the user has asked for this deletion
 }
 
+// Without a backup, a restore brings the claims back into a namespace without labels.
+func TestRestoredClaimsInBareNamespace(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	file := database("data:/d")
+	w.up(file, UpOptions{})
+	w.must(w.project().Down(t.Context(), DownOptions{}))
+	delete(w.objects, recordPath)
+	w.put("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
+	w.refused(w.tryUp(file, UpOptions{}), "`wherry label namespace shop compose.wherry.dev/project=shop`")
+
+	// The user has chosen this namespace with -n. The label would admit its other pods to shared networks.
+	w.put("{apiVersion: v1, kind: Namespace, metadata: {name: shop, annotations: {compose.wherry.dev/project: shop}}}")
+	w.refused(w.tryUp(file, UpOptions{}), "pass `-n shop`")
+
+	w.put("{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {compose.wherry.dev/project: shop}}}")
+	w.up(file, UpOptions{})
+	w.has(claimsResource, "data")
+}
+
 func TestRenamedProjectStartsNoEmptyVolume(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)

@@ -110,6 +110,9 @@ func (p *stateStore) checkNamespace(s *state) error {
 	case p.named:
 	case reserved:
 		return fmt.Errorf("the name %s is reserved for the cluster: "+remedy, p.scope.namespace, p.scope.namespace)
+	case p.hasLostLabel(s):
+		return fmt.Errorf("namespace %s has volumes of the Compose project %s, but lacks the project's label, as after a restore "+
+			"without a backup: if these volumes are yours, run `%s`", p.scope.namespace, p.scope.name, p.scope.labelCommand())
 	case s.namespace != nil && !p.scope.owns(s.namespace):
 		return fmt.Errorf("the cluster already has a %q that was not created for the Compose project %s: "+remedy,
 			p.scope.namespace, p.scope.name, p.scope.namespace)
@@ -126,6 +129,20 @@ func (p *stateStore) checkNamespace(s *state) error {
 			p.scope.namespace, s.record.Project, p.scope.name)
 	}
 	return nil
+}
+
+// hasLostLabel reports whether the project has claims in a namespace that names no project. The claims do not prove that the namespace
+// is the project's, because any tenant can label a claim.
+func (p *stateStore) hasLostLabel(s *state) bool {
+	if s.namespace == nil || projects.HoldsProject(s.namespace) {
+		return false
+	}
+	for _, claim := range s.claims {
+		if p.scope.owns(claim) {
+			return true
+		}
+	}
+	return false
 }
 
 // list adds the objects of a kind to the state. The dynamic client would decode the list four times.
