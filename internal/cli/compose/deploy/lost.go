@@ -85,25 +85,36 @@ func (p *dataPlan) checkUnrecorded(ctx context.Context) error {
 		isImported := choice == doImport && p.fills[i].path != ""
 		return !isClone && !isImported && choice != startEmpty
 	})
+	if err := p.checkDeleted(ctx, slices.Concat(fresh, p.postponedClaims())); err != nil {
+		return err
+	}
 	if len(fresh) == 0 {
 		return nil
-	}
-	if err := p.checkDeleted(ctx, fresh); err != nil {
-		return err
 	}
 	return p.checkOtherProjects(ctx, fresh)
 }
 
-// checkDeleted refuses the claims that went with the record, as when the namespace was deleted.
-func (p *dataPlan) checkDeleted(ctx context.Context, fresh []translate.Claim) error {
-	if p.stored != nil {
+// postponedClaims returns the missing claims that only unselected services use, unless a flag lets them start empty.
+func (p *dataPlan) postponedClaims() []translate.Claim {
+	return filter.Slice(p.services.full.Claims, func(c translate.Claim) bool {
+		name := c.Object.Name
+		choice, _ := p.options.decide(name, c.Volume, c.DockerName)
+		isSelected := slices.ContainsFunc(p.services.result.Claims, func(c translate.Claim) bool { return c.Object.Name == name })
+		return !isSelected && p.claims[name] == nil && choice != startEmpty
+	})
+}
+
+// checkDeleted refuses the claims that went with the record, as when the namespace was deleted. Only the command that writes the new
+// record checks this, so missing must also have the claims of the services that start later.
+func (p *dataPlan) checkDeleted(ctx context.Context, missing []translate.Claim) error {
+	if p.stored != nil || len(missing) == 0 {
 		return nil
 	}
 	deleted, err := p.SavedData(ctx, p.Namespace)
 	if err != nil {
 		return fmt.Errorf("look for the data of deleted claims: %w; --empty starts without them", err)
 	}
-	for _, c := range fresh {
+	for _, c := range missing {
 		if slices.Contains(deleted, c.Object.Name) {
 			p.found.refuse("claim %s was deleted, but the trash or a backup has its data: bring them back with "+
 				"`%s restore`, or pass --empty",

@@ -58,6 +58,16 @@ func TestDeletedNamespaceStartsNoEmptyVolume(t *testing.T) {
 	w.up(database("data:/d"), UpOptions{}) // the user has asked for this deletion
 }
 
+// The record that a partial `up` writes must not hide the deleted claims of the other services.
+func TestPartialUpAfterDeletedNamespace(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.SavedData = func(context.Context, string) ([]string, error) { return []string{"data"}, nil }
+	const file = "services: {web: {image: app}, db: {image: app, volumes: [data:/d]}}\nvolumes: {data: {}}"
+	w.refused(w.tryUp(file, UpOptions{Services: []string{"web"}}), "claim data was deleted", "`wherry compose -p shop restore`")
+	w.up(file, UpOptions{Services: []string{"web"}, Empty: []string{All}})
+}
+
 // Without a backup, a restore brings the claims back into a namespace without labels.
 func TestRestoredClaimsInBareNamespace(t *testing.T) {
 	t.Parallel()
@@ -67,7 +77,7 @@ func TestRestoredClaimsInBareNamespace(t *testing.T) {
 	w.must(w.project().Down(t.Context(), DownOptions{}))
 	delete(w.objects, recordPath)
 	w.put("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
-	w.refused(w.tryUp(file, UpOptions{}), "`wherry label namespace shop compose.wherry.dev/project=shop`")
+	w.refused(w.tryUp(file, UpOptions{}), "`wherry label namespace shop compose.wherry.dev/project=shop`", "another project name")
 
 	// The user has chosen this namespace with -n. The label would admit its other pods to shared networks.
 	w.put("{apiVersion: v1, kind: Namespace, metadata: {name: shop, annotations: {compose.wherry.dev/project: shop}}}")

@@ -112,7 +112,8 @@ func (p *stateStore) checkNamespace(s *state) error {
 		return fmt.Errorf("the name %s is reserved for the cluster: "+remedy, p.scope.namespace, p.scope.namespace)
 	case p.hasLostLabel(s):
 		return fmt.Errorf("namespace %s has volumes of the Compose project %s, but lacks the project's label, as after a restore "+
-			"without a backup: if these volumes are yours, run `%s`", p.scope.namespace, p.scope.name, p.scope.labelCommand())
+			"without a backup: if the namespace is yours, run `%s`; if it is somebody else's, choose another project name with -p",
+			p.scope.namespace, p.scope.name, p.scope.labelCommand())
 	case s.namespace != nil && !p.scope.owns(s.namespace):
 		return fmt.Errorf("the cluster already has a %q that was not created for the Compose project %s: "+remedy,
 			p.scope.namespace, p.scope.name, p.scope.namespace)
