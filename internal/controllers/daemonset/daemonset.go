@@ -76,7 +76,7 @@ func (c *controller) sync(ctx context.Context, s *workload.Sync[*appsv1.DaemonSe
 	failed := errors.Join(
 		s.Create(ctx, len(do.create), func(i int) *corev1.Pod { return podFor(s.NewPod(), now.hash, do.create[i]) }),
 		s.Delete(ctx, append(do.remove, do.ended...)),
-		s.Truncate(ctx, history, *s.Object.Spec.RevisionHistoryLimit))
+		s.TruncateOld(ctx, history, *s.Object.Spec.RevisionHistoryLimit))
 	now.pods = s.Pods
 	next := s.Object.DeepCopy()
 	next.Status = status(now)

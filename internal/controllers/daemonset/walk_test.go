@@ -1,6 +1,7 @@
 package daemonset
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -343,8 +344,21 @@ func (w *rolloutWalk) finish() {
 		s.NumberUnavailable != 0 || s.ObservedGeneration != w.set().Generation {
 		w.t.Fatalf("%d nodes, status %+v", want, s)
 	}
-	if n := len(list[*appsv1.ControllerRevision](w, "controllerrevisions.apps")); n > 1+int(*w.set().Spec.RevisionHistoryLimit) {
-		w.t.Fatalf("%d revisions were not deleted", n)
+	w.checkRevisions(now.pods)
+}
+
+// checkRevisions checks that only the revisions of pods exceed the limit. A tainted node may keep its old pod.
+func (w *rolloutWalk) checkRevisions(pods []*corev1.Pod) {
+	revisions := list[*appsv1.ControllerRevision](w, "controllerrevisions.apps")
+	slices.SortFunc(revisions, func(a, b *appsv1.ControllerRevision) int { return cmp.Compare(a.Revision, b.Revision) })
+	old := revisions[:len(revisions)-1]
+	if len(old) <= int(*w.set().Spec.RevisionHistoryLimit) {
+		return
+	}
+	for _, r := range old {
+		if !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return p.Labels[hashLabel] == r.Labels[hashLabel] }) {
+			w.t.Fatalf("the unused revision %s is one of %d old revisions, and was not deleted", r.Name, len(old))
+		}
 	}
 }
 

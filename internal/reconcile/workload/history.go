@@ -152,13 +152,9 @@ func patchOf(t *corev1.PodTemplateSpec) ([]byte, error) {
 	return json.Marshal(map[string]any{"spec": map[string]any{"template": template}})
 }
 
-// Truncate deletes the oldest unused revisions until limit unused revisions remain. A revision is in
-// use if it is the newest, is listed in current, or is named (by name or hash) in a pod's
-// controller-revision-hash label.
-func (s *Sync[T]) Truncate(ctx context.Context, history []*appsv1.ControllerRevision, limit int32, current ...string) error {
-	if limit < 0 { // only StatefulSets allow this, and then keep all revisions
-		return nil
-	}
+// unused returns the revisions that are not in use, oldest first. A revision is in use if it is the newest, is listed in current, or
+// is named (by name or hash) in a pod's controller-revision-hash label.
+func (s *Sync[T]) unused(history []*appsv1.ControllerRevision, current ...string) []*appsv1.ControllerRevision {
 	used := map[string]bool{}
 	for _, name := range current {
 		used[name] = true
@@ -172,6 +168,22 @@ func (s *Sync[T]) Truncate(ctx context.Context, history []*appsv1.ControllerRevi
 			unused = append(unused, r)
 		}
 	}
+	return unused
+}
+
+// TruncateOld is Truncate for DaemonSets, whose limit also counts the old revisions that pods use. Those revisions are never deleted.
+func (s *Sync[T]) TruncateOld(ctx context.Context, history []*appsv1.ControllerRevision, limit int32) error {
+	oldInUse := max(len(history)-1, 0) - len(s.unused(history))
+	return s.Truncate(ctx, history, max(limit-int32(oldInUse), 0))
+}
+
+// Truncate deletes the oldest unused revisions until limit unused revisions remain. It keeps the newest revision, the revisions in
+// current, and the revisions of the pods.
+func (s *Sync[T]) Truncate(ctx context.Context, history []*appsv1.ControllerRevision, limit int32, current ...string) error {
+	if limit < 0 { // only StatefulSets allow this, and then keep all revisions
+		return nil
+	}
+	unused := s.unused(history, current...)
 	for _, r := range unused[:max(len(unused)-int(limit), 0)] {
 		o := metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(r.UID))}
 		if err := s.write.Delete(ctx, api.Key{Resource: revisions, Namespace: r.Namespace, Name: r.Name}, o); err != nil &&

@@ -214,6 +214,12 @@ func TestTruncate(t *testing.T) {
 			t.Errorf("%s: deleted %v, %v; want %q", tt.name, w.deleted, err, tt.want)
 		}
 	}
+	for limit, want := range map[int32]string{5: "", 3: "1 4", 2: "1 4 5", 1: "1 4 5"} {
+		s, w := syncOf(set(1, 0), named("2"), named("hash-3"), named("6"))
+		if err := s.TruncateOld(t.Context(), history, limit); err != nil || strings.Join(w.deleted, " ") != want {
+			t.Errorf("%d old revisions: deleted %v, %v; want %q", limit, w.deleted, err, want)
+		}
+	}
 	s, _ := syncOf(set(1, 0))
 	if err := s.Truncate(t.Context(), nil, 0); err != nil {
 		t.Error(err)
