@@ -1,5 +1,6 @@
 #!/bin/bash
-# A Compose project's data returned from the trash into a namespace without labels. `up` then advised another project name.
+# A Compose project was deleted again before it had a backup. Its data returned from the trash into a namespace without labels,
+# and `up` then advised another project name.
 #
 # To replay the steps with their checks:  make suite NAME=walk SCRIPT=FILE
 # To run only the commands:               run FILE as root, in a copy of the directory that the failed walk has left.
@@ -17,9 +18,21 @@ wherry annotate namespace bystander wherry.dev/backup-schedule=never
 wherry backup configure $PWD/repository --passphrase-file passphrase
 
 #: round
-#: notes delete-namespace then=restore-namespace
+#: cluster backup-all
+wherry backup now
+sleep 10
+
+#: round
+#: notes delete-namespace then=apply
+wherry delete namespace notes
+wherry compose -f notes/compose.yaml up -d --size 16Mi --empty
+sleep 10
+
+#: round
+#: notes delete-namespace answer=1 then=restore-namespace
 wherry delete namespace notes
 wherry -n notes restore --yes
+wherry -n notes restore --yes --to a75ed719
 wherry label namespace notes compose.wherry.dev/project=notes
 wherry compose -f notes/compose.yaml up -d --size 16Mi
 sleep 10
