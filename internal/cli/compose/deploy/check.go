@@ -42,7 +42,8 @@ type preflight struct {
 // checkNamespace refuses a namespace in which the project would lack its networks or its data.
 func (p *preflight) checkNamespace(ctx context.Context) error {
 	if p.services.result.SharesNetworks && p.namespace != nil && !p.scope.owns(p.namespace) {
-		p.found.refuse("an external network admits only the namespaces of Compose projects: run `%s`", p.scope.labelCommand())
+		p.found.refuse("an external network admits only the namespaces of Compose projects: run `wherry label namespace %s %s=%s`",
+			p.Namespace, projects.ProjectLabel, p.scope.label())
 	}
 	if p.stored != nil || p.Named {
 		return nil

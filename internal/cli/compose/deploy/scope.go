@@ -25,11 +25,6 @@ func (p scope) owns(o metav1.Object) bool {
 	return o.GetLabels()[projects.ProjectLabel] == p.label()
 }
 
-// labelCommand returns the command that gives the namespace to the project.
-func (p scope) labelCommand() string {
-	return "wherry label namespace " + p.namespace + " " + projects.ProjectLabel + "=" + p.label()
-}
-
 func (p scope) isOneOff(pod *corev1.Pod) bool {
 	return p.owns(pod) && metav1.HasLabel(pod.ObjectMeta, runLabel)
 }

@@ -111,9 +111,9 @@ func (p *stateStore) checkNamespace(s *state) error {
 	case reserved:
 		return fmt.Errorf("the name %s is reserved for the cluster: "+remedy, p.scope.namespace, p.scope.namespace)
 	case p.hasLostLabel(s):
-		return fmt.Errorf("namespace %s has volumes of the Compose project %s, but lacks the project's label, as after a restore "+
-			"without a backup: if the namespace is yours, run `%s`; if it is somebody else's, choose another project name with -p",
-			p.scope.namespace, p.scope.name, p.scope.labelCommand())
+		return fmt.Errorf("the cluster's %q has volumes of the Compose project %s, but lacks the project's label, as after a restore "+
+			"without a backup: if it is yours, run `wherry label namespace %[1]s %[3]s=%[4]s`; otherwise choose another project name with -p",
+			p.scope.namespace, p.scope.name, projects.ProjectLabel, p.scope.label())
 	case s.namespace != nil && !p.scope.owns(s.namespace):
 		return fmt.Errorf("the cluster already has a %q that was not created for the Compose project %s: "+remedy,
 			p.scope.namespace, p.scope.name, p.scope.namespace)
