@@ -171,7 +171,8 @@ func (s *Sync[T]) unused(history []*appsv1.ControllerRevision, current ...string
 	return unused
 }
 
-// TruncateOld is Truncate for DaemonSets, whose limit also counts the old revisions that pods use. Those revisions are never deleted.
+// TruncateOld deletes a DaemonSet's oldest unused revisions until at most limit old revisions remain. An old revision that a pod uses
+// counts against the limit, but is never deleted.
 func (s *Sync[T]) TruncateOld(ctx context.Context, history []*appsv1.ControllerRevision, limit int32) error {
 	oldInUse := max(len(history)-1, 0) - len(s.unused(history))
 	return s.Truncate(ctx, history, max(limit-int32(oldInUse), 0))
