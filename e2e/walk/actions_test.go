@@ -396,9 +396,9 @@ func (u *call) edit(broken bool) int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.version++
-	a.broken = broken
 	version := fmt.Sprint("version-", a.version)
 	if broken {
+		a.brokenVersions = append(a.brokenVersions, a.version)
 		version += "-broken"
 	}
 	u.sedLocked("/auto-update/d; " + setVersion(version, imageOf(a.version)))
@@ -425,10 +425,7 @@ func (u *call) sedLocked(commands string) {
 
 // apply applies the application's file, after it has corrected a broken version. composeFlags are for `compose up`.
 func (u *call) apply(composeFlags string) result {
-	u.app.mu.Lock()
-	broken := u.app.broken
-	u.app.mu.Unlock()
-	if broken {
+	if u.app.hasBrokenFile() {
 		u.edit(false)
 	}
 	if !u.app.isCompose() {

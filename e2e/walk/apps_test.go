@@ -35,7 +35,8 @@ type app struct {
 	mu sync.Mutex
 	// version is that of the file. It only grows.
 	version int
-	broken  bool
+	// brokenVersions has the versions that exit after their start.
+	brokenVersions []int
 	// exports has the last exported archive of each claim.
 	exports map[string]string
 	// names counts the names of snapshots and archives.
@@ -102,6 +103,20 @@ func (a *app) data() (all []string) {
 		all = append(all, w.data()...)
 	}
 	return all
+}
+
+// isBroken reports whether a version exits after its start.
+func (a *app) isBroken(version int) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Contains(a.brokenVersions, version)
+}
+
+// hasBrokenFile reports whether the version in the application's file exits after its start.
+func (a *app) hasBrokenFile() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Contains(a.brokenVersions, a.version)
 }
 
 // workloadOf returns the workload that uses a claim, as KIND/NAME.

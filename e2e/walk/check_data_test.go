@@ -195,6 +195,10 @@ func (s *step) checkRestoredVersion(w *writer, e events) {
 	if s.restoredVersions[w] == 0 || len(e.jumps) == 0 || len(s.otherVersion) > 0 {
 		return
 	}
+	// A backup during a bad update may hold the broken version. That version cannot run, so the user or a rollback has replaced it.
+	if s.app.isBroken(s.restoredVersions[w]) {
+		return
+	}
 	if last, _, _ := w.state(); last.Version != s.restoredVersions[w] {
 		s.fail(checkData, "without a warning, version %d runs after the restore of version %d", last.Version, s.restoredVersions[w])
 	}

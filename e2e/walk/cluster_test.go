@@ -248,10 +248,7 @@ func (c *cluster) startClients() {
 // deliverBrokenVersion does the next turn of the loop now. If a fault has kept a broken version from the cluster, that version would
 // otherwise arrive after the application's recovery has ended.
 func (c *cluster) deliverBrokenVersion(a *app) {
-	a.mu.Lock()
-	broken := a.broken
-	a.mu.Unlock()
-	if a.reapplied && broken {
+	if a.reapplied && a.hasBrokenFile() {
 		c.execute(c.t.Context(), commandLimit, testbed.Client, applyCommand(a))
 	}
 }
