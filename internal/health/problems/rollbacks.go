@@ -26,20 +26,7 @@ func checkRecord(s *search, key api.Key, workload api.Object) {
 	switch {
 	case s.find(key, aspectRollback) != nil: // a claim has needed the finding earlier
 	case u != nil && u.Problem != "":
-		f := s.add(&Finding{
-			Key:      key,
-			Aspect:   aspectRollback,
-			Reason:   "RollbackFailed",
-			Since:    u.Since,
-			Cause:    "its pods stay stopped, because its data have not returned: " + u.Problem,
-			Advice:   "Remove the cause, and the rollback continues. To start the present template on the data as they are",
-			Remedy:   requesting(key, rollback.Proceed, u.ID),
-			Critical: true,
-		})
-		if f.part.isService() {
-			f.suggest("Remove the cause, and the rollback continues. To start the file's image on the data as they are"+inDirectory,
-				recreateService(f.part))
-		}
+		reportStuckRollback(s, key, u)
 	case r.Delay != nil:
 		reportDelay(s, w, r)
 	case u != nil:
@@ -54,6 +41,28 @@ func checkRecord(s *search, key api.Key, workload api.Object) {
 	case canUndoLastUpdate(r) && s.recent(r.Last.Since, blameUpdateFor):
 		reportFailedUpdate(s, w, r, "its pods were Ready at first", false)
 	}
+}
+
+// reportStuckRollback reports a rollback whose claims cannot all be reverted.
+func reportStuckRollback(s *search, key api.Key, u *rollback.Update) {
+	f := s.add(&Finding{
+		Key:      key,
+		Aspect:   aspectRollback,
+		Reason:   "RollbackFailed",
+		Since:    u.Since,
+		Cause:    "its pods stay stopped, because its data have not returned: " + u.Problem,
+		Critical: true,
+	})
+	advice := "Remove the cause, and the rollback continues. "
+	// The warning does not depend on Volume.Reverted, because a revert may finish between this report and the command.
+	if len(u.Volumes) > 1 {
+		advice += "Until then, the volumes may be of different moments: some before the update, some after it. "
+	}
+	if f.part.isService() {
+		f.suggest(advice+"To start the file's image on the data as they are"+inDirectory, recreateService(f.part))
+		return
+	}
+	f.suggest(advice+"To start the present template on the data as they are", requesting(key, rollback.Proceed, u.ID))
 }
 
 // hasReportableFailure reports whether an update has missed its deadline, or the workload's template gets no further attempt.

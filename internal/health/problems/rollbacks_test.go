@@ -44,3 +44,34 @@ func TestUndoIsAdvisedOnlyIfItWorks(t *testing.T) {
 		})
 	}
 }
+
+// TestStuckRollbackWarnsOfDifferentMoments reports a rollback that has failed for one claim. Its remedy keeps each claim as it is.
+func TestStuckRollbackWarnsOfDifferentMoments(t *testing.T) {
+	const (
+		manifest = "deployment: {metadata: {annotations: {wherry.dev/rollback-record: %q}}}"
+		stuck    = `{"data": true, "current": "web-1", "pinned": true, "update": {"id": "u", "from": "web-1", "to": "web-2",
+"phase": "Reverting", "problem": "no space left on device", "started": [0], "volumes": [%s]}}`
+		warning = "the volumes may be of different moments"
+	)
+	for _, tt := range []struct {
+		name, volumes string
+		warns         bool
+	}{
+		{"the only claim", `{"claim": "data"}`, false},
+		{"another claim has returned", `{"claim": "data"}, {"claim": "index", "reverted": true}`, true},
+		{"another claim may still return", `{"claim": "data"}, {"claim": "index"}`, true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			var fault patch
+			check(yaml.Unmarshal(fmt.Appendf(nil, manifest, fmt.Sprintf(stuck, tt.volumes)), &fault))
+			found := broken(t, fault).Problems(Everything, "")
+			if len(found) != 1 {
+				t.Fatalf("found %v, want one problem", found)
+			}
+			got := formatProblem(found[0])
+			if !strings.Contains(got, "rollback-request=proceed:u") || strings.Contains(got, warning) != tt.warns {
+				t.Errorf("the problem is\n%s\nwant the remedy proceed, and the warning %q: %t", got, warning, tt.warns)
+			}
+		})
+	}
+}
