@@ -193,7 +193,8 @@ func (l *Log) Add(next *Restore) error {
 			next.succeed(r)
 		default:
 			next.Plan.Warnings = append(next.Plan.Warnings, fmt.Sprintf("the pods stay stopped, because this is only a part of an "+
-				"unfinished restore: afterwards repeat that restore, or run `wherry -n %s restore --cancel`", l.Namespace))
+				"unfinished restore: afterwards repeat that restore, or run `wherry -n %s restore --cancel`, although the volumes "+
+				"may be of different moments", l.Namespace))
 			r.Mixed = true
 			open++
 		}

@@ -77,6 +77,9 @@ func restoreFinding(key api.Key, r *restorerecord.Restore, cancel *remedy.Remedy
 	case r.Running():
 		f.Cause = "its restore does not go on"
 		f.suggest("The cluster keeps trying. Remove the cause, or restore another point. To give up", cancel)
+		if r.Mixed {
+			f.Advice += despiteMixture
+		}
 	case f.Critical:
 		f.Cause = "its restore has failed halfway, so its pods stay stopped"
 		f.suggest("Remove the cause, and restore this point or another. To start the pods on the data as they are", cancel)

@@ -582,6 +582,8 @@ restore whose cancellation is stuck:
   restore: {phase: Cancelling, problem: it has a finalizer, plan: {steps: [{claim: data}]}}
 restore that is stuck:
   restore: {phase: Transferring, problem: no disk, plan: {steps: [{claim: data}]}}
+restore that is stuck halfway:
+  restore: {phase: Transferring, mixed: true, problem: no disk, plan: {steps: [{claim: data}]}}
 restore that has failed without a change:
   restore: {phase: Failed, problem: a pack is damaged, plan: {steps: [{claim: data}]}}
 restore that has failed halfway:
