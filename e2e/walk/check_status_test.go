@@ -382,7 +382,7 @@ func (r *recovery) runRemedy(p *wherryv1.Problem) bool {
 	if strings.Contains(command, "rollout undo") && r.app != nil {
 		r.excuseVersion(r.app.data()...)
 	}
-	if strings.Contains(p.GetAdvice(), "the volumes may be of different moments") && r.app != nil {
+	if p.GetReason() == "RollbackFailed" && strings.Contains(p.GetAdvice(), "the volumes may be of different moments") && r.app != nil {
 		r.excuseMoment(r.app.claims()...)
 	}
 	result := r.shell("%s", command)

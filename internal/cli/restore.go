@@ -21,6 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
 )
 
 const aboutRestore = "Without --to, the command brings back what is missing, in its newest state: a deleted namespace, deleted " +
@@ -66,7 +67,8 @@ func (r *restoring) addFlags(cmd *cobra.Command) {
 	f.BoolVar(&r.dataOnly, "data-only", false, "leave the objects as they are")
 	f.BoolVar(&r.dryRun, "dry-run", false, "only show the plan")
 	f.BoolVarP(&r.yes, "yes", "y", false, "do not ask")
-	f.BoolVar(&r.cancel, "cancel", false, "end an unfinished or failed restore, and start its containers on the data as they are")
+	f.BoolVar(&r.cancel, "cancel", false, "end an unfinished or failed restore, and start its containers on the data as they are"+
+		points.MixtureWarning)
 	for _, flag := range []string{"to", "as", "node", "data-only"} {
 		cmd.MarkFlagsMutuallyExclusive("cancel", flag)
 	}
@@ -275,7 +277,7 @@ func (r *restoring) carryOut(ctx context.Context, request *wherryv1.RestoreAppli
 	}
 	continues := func(err error) error {
 		return fmt.Errorf("the restore continues without this command: `wherry status` reports if it fails, and "+
-			"`wherry -n %s restore --cancel` ends it: %w", request.GetNamespace(), err)
+			"`wherry -n %s restore --cancel` ends it%s: %w", request.GetNamespace(), points.MixtureWarning, err)
 	}
 	if err := r.follow(ctx, "restore", restoreTimeout, call, continues); err != nil {
 		return err

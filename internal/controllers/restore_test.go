@@ -151,7 +151,7 @@ func TestRestoreStops(t *testing.T) {
 	})
 	run("a person accepts the mixed data", func(w *shopCluster) {
 		w.damaged = "b"
-		w.restore(points.LastBackup).ends(w.run, "failed halfway")
+		w.restore(points.LastBackup).ends(w.run, "as they are, although the volumes may be of different moments")
 		w.migrates = true
 		w.cancel()
 		w.wantRunning("2")

@@ -90,7 +90,7 @@ func outcome(r *restorerecord.Restore, namespace string) error {
 	case len(r.Fences()) > 0:
 		return transfers.Refuse(transfers.Failed, "the restore has failed halfway, so the pods stay stopped: %s. Restore this point or "+
 			"another, or return to the start with --to before-restore; "+
-			"`wherry -n %s restore --cancel` starts the pods on the data as they are", r.Problem, namespace)
+			"`wherry -n %s restore --cancel` starts the pods on the data as they are%s", r.Problem, namespace, points.MixtureWarning)
 	case slices.ContainsFunc(r.Plan.Steps, func(step restorerecord.Step) bool { return !step.Done }):
 		return transfers.Refuse(transfers.Failed, "the restore has failed, and each claim keeps its present data: %s. Remove the "+
 			"cause, or choose another point of `wherry -n %s history`", r.Problem, namespace)

@@ -187,14 +187,13 @@ func (l *Log) Add(next *Restore) error {
 		case !r.overlaps(next.Plan):
 			open++
 		case r.Running() && r.Problem == "":
-			return transfers.Refuse(transfers.Busy, "another restore of these claims or objects is running: wait for its end, or run "+
-				"`wherry -n %s restore --cancel`", l.Namespace)
+			return transfers.Refuse(transfers.Busy, "another restore of these claims or objects is running: wait for its end, or run %s",
+				l.offerCancel())
 		case next.settles(r):
 			next.succeed(r)
 		default:
-			next.Plan.Warnings = append(next.Plan.Warnings, fmt.Sprintf("the pods stay stopped, because this is only a part of an "+
-				"unfinished restore: afterwards repeat that restore, or run `wherry -n %s restore --cancel`, although the volumes "+
-				"may be of different moments", l.Namespace))
+			next.Plan.Warnings = append(next.Plan.Warnings, "the pods stay stopped, because this is only a part of an "+
+				"unfinished restore: afterwards repeat that restore, or run "+l.offerCancel())
 			r.Mixed = true
 			open++
 		}
@@ -204,13 +203,18 @@ func (l *Log) Add(next *Restore) error {
 	case err != nil:
 		return err
 	case open >= maxOpen:
-		return transfers.Refuse(transfers.Busy, "namespace %s has %d unfinished restores: wait for their end, or run "+
-			"`wherry -n %[1]s restore --cancel`", l.Namespace, open)
+		return transfers.Refuse(transfers.Busy, "namespace %s has %d unfinished restores: wait for their end, or run %s",
+			l.Namespace, open, l.offerCancel())
 	case len(text) > maxBytes:
 		return transfers.Refuse(transfers.Busy, "the restore has too many claims: restore some of them by their names first")
 	}
 	l.Restores = append(l.Restores, next)
 	return nil
+}
+
+// offerCancel returns the command that ends the namespace's unfinished restores, with its warning.
+func (l *Log) offerCancel() string {
+	return fmt.Sprintf("`wherry -n %s restore --cancel`%s", l.Namespace, points.MixtureWarning)
 }
 
 // undoes reports whether r returns to the point before another restore.

@@ -65,6 +65,27 @@ func TestAdd(t *testing.T) {
 	}
 }
 
+func TestOffersToCancelHaveTheWarning(t *testing.T) {
+	const want = "`wherry -n shop restore --cancel`, although the volumes may be of different moments"
+	halted := restoreOf(Failed, "a", "b")
+	halted.Mixed = true
+	for _, tt := range []struct {
+		name   string
+		former []*Restore
+	}{
+		{"a running restore", []*Restore{restoreOf(Stopping, "a")}},
+		{"a part of an unfinished restore", []*Restore{halted}},
+		{"too many restores", slices.Repeat([]*Restore{restoreOf(Stopping, "b")}, maxOpen)},
+	} {
+		log := Log{Namespace: "shop", Restores: tt.former}
+		next := restoreOf(Preparing, "a")
+		err := log.Add(next)
+		if got := fmt.Sprint(err, next.Plan.Warnings); !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, want %q", tt.name, got, want)
+		}
+	}
+}
+
 func TestLogIsLimited(t *testing.T) {
 	var log Log
 	if err := log.Add(restoreOf(Preparing, strings.Repeat("a", maxBytes))); err == nil {

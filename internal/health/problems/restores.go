@@ -8,6 +8,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/restorerecord"
 	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/volumestate/hostdirs"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
 )
 
 // checkRestores reports the restores that have failed or are stuck: for each of their claims and directories, or else for their namespace.
@@ -20,7 +21,7 @@ func checkRestores(s *search) {
 		open := slices.DeleteFunc(log.Restores, (*restorerecord.Restore).Closed)
 		for _, r := range open {
 			if r.Problem != "" {
-				reportRestore(s, stored.Name, r, len(open) == 1)
+				reportRestore(s, stored.Name, r, open)
 			}
 		}
 		for _, r := range open {
@@ -30,7 +31,13 @@ func checkRestores(s *search) {
 }
 
 // reportRestore reports one restore. Unless it is the only open restore, the remedy must not cancel all restores of the namespace.
-func reportRestore(s *search, namespace string, r *restorerecord.Restore, isOnly bool) {
+func reportRestore(s *search, namespace string, r *restorerecord.Restore, open []*restorerecord.Restore) {
+	isOnly := len(open) == 1
+	// The remedy may cancel other restores too, so the warning depends on all open restores.
+	warning := ""
+	if r.Phase != restorerecord.Cancelling && slices.ContainsFunc(open, mayMixMoments) {
+		warning = points.MixtureWarning
+	}
 	var first *Finding
 	for _, name := range r.Names() {
 		key := dataKey(namespace, name)
@@ -42,6 +49,7 @@ func reportRestore(s *search, namespace string, r *restorerecord.Restore, isOnly
 			cancel = cancelRestores(namespace)
 		}
 		f := restoreFinding(key, r, cancel)
+		f.Advice += warning
 		f.Parent = first
 		first = cmp.Or(first, s.add(f))
 	}
@@ -57,6 +65,13 @@ func reportRestore(s *search, namespace string, r *restorerecord.Restore, isOnly
 	default:
 		f.Advice += ", and also to end the other restores of the namespace"
 	}
+	f.Advice += warning
+}
+
+// mayMixMoments reports whether the cancellation of a restore may start pods on volumes of different moments. Restore.Mixed is not
+// enough, because one of several transfers may finish between the report and the cancellation.
+func mayMixMoments(r *restorerecord.Restore) bool {
+	return len(r.Fences()) > 0 && (r.Mixed || len(r.Names()) > 1)
 }
 
 // dataKey returns the key of a claim, or of a directory with the name NODE:PATH.
@@ -77,9 +92,6 @@ func restoreFinding(key api.Key, r *restorerecord.Restore, cancel *remedy.Remedy
 	case r.Running():
 		f.Cause = "its restore does not go on"
 		f.suggest("The cluster keeps trying. Remove the cause, or restore another point. To give up", cancel)
-		if r.Mixed {
-			f.Advice += despiteMixture
-		}
 	case f.Critical:
 		f.Cause = "its restore has failed halfway, so its pods stay stopped"
 		f.suggest("Remove the cause, and restore this point or another. To start the pods on the data as they are", cancel)

@@ -10,6 +10,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/cluster/updatepoints"
 	"github.com/wherry-project/wherry/internal/report/remedy"
+	"github.com/wherry-project/wherry/internal/volumestate/points"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
@@ -43,9 +44,6 @@ func checkRecord(s *search, key api.Key, workload api.Object) {
 	}
 }
 
-// despiteMixture ends the advice for a command that gives up a rollback or a restore after only some volumes have returned.
-const despiteMixture = ", although the volumes may be of different moments"
-
 // reportStuckRollback reports a rollback whose claims cannot all be reverted.
 func reportStuckRollback(s *search, key api.Key, u *rollback.Update) {
 	f := s.add(&Finding{
@@ -56,19 +54,17 @@ func reportStuckRollback(s *search, key api.Key, u *rollback.Update) {
 		Cause:    "its pods stay stopped, because its data have not returned: " + u.Problem,
 		Critical: true,
 	})
-	advice := "Remove the cause, and the rollback continues. To start the present template on the data as they are"
-	if f.part.isService() {
-		advice = "Remove the cause, and the rollback continues. To start the file's image on the data as they are"
-	}
+	const advice = "Remove the cause, and the rollback continues. "
+	warning := ""
 	// The warning does not depend on Volume.Reverted, because a revert may finish between this report and the command.
 	if len(u.Volumes) > 1 {
-		advice += despiteMixture
+		warning = points.MixtureWarning
 	}
 	if f.part.isService() {
-		f.suggest(advice+inDirectory, recreateService(f.part))
+		f.suggest(advice+"To start the file's image on the data as they are"+warning+inDirectory, recreateService(f.part))
 		return
 	}
-	f.suggest(advice, requesting(key, rollback.Proceed, u.ID))
+	f.suggest(advice+"To start the present template on the data as they are"+warning, requesting(key, rollback.Proceed, u.ID))
 }
 
 // hasReportableFailure reports whether an update has missed its deadline, or the workload's template gets no further attempt.

@@ -15,6 +15,9 @@ const together = 2 * time.Minute
 // updateLasts is how far apart the snapshots of one update may be. A StatefulSet takes them pod by pod.
 const updateLasts = time.Hour
 
+// MixtureWarning is appended to an offer to give up a restore or rollback that may have replaced some volumes but not others.
+const MixtureWarning = ", although the volumes may be of different moments"
+
 // Point is a moment of an application.
 type Point struct {
 	Reason       Reason

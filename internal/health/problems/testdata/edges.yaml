@@ -584,6 +584,13 @@ restore that is stuck:
   restore: {phase: Transferring, problem: no disk, plan: {steps: [{claim: data}]}}
 restore that is stuck halfway:
   restore: {phase: Transferring, mixed: true, problem: no disk, plan: {steps: [{claim: data}]}}
+restore of two claims that is stuck:
+  restore: {phase: Transferring, problem: no disk, plan: {steps: [{claim: data}, {claim: gone}]}}
+restore that has failed without a change, beside a restore that is halfway:
+  restores:
+    all:
+    - {id: A, phase: Transferring, mixed: true, plan: {steps: [{claim: data}, {claim: gone}]}}
+    - {id: B, phase: Failed, problem: a webhook refuses}
 restore that has failed without a change:
   restore: {phase: Failed, problem: a pack is damaged, plan: {steps: [{claim: data}]}}
 restore that has failed halfway:
