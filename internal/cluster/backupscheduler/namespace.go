@@ -20,6 +20,7 @@ func (a *Scheduler) ReadNamespace(ctx context.Context, q backupcatalog.Namespace
 	if err != nil {
 		return found, err
 	}
+	v.awaited = true
 	if err := v.verify(ctx); err != nil {
 		return found, errLocation(err)
 	}

@@ -52,13 +52,15 @@ func (v view) stateRepository() repository {
 
 func (v view) open(name, password, keyID string) repository {
 	r := restic.Repository{
-		Location:   v.Location,
-		Remote:     v.remote(),
-		Name:       name,
-		Password:   password,
-		KeyID:      keyID,
-		Memory:     v.Settings.Memory,
-		Background: func(int) error { return nil },
+		Location: v.Location,
+		Remote:   v.remote(),
+		Name:     name,
+		Password: password,
+		KeyID:    keyID,
+		Memory:   v.Settings.Memory,
+	}
+	if !v.awaited {
+		r.Background = func(int) error { return nil }
 	}
 	if v.fakeRestic != nil {
 		return v.fakeRestic(r)

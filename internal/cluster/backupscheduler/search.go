@@ -40,6 +40,7 @@ func (a *Scheduler) VerifyBackup(ctx context.Context, series, id string, data io
 	if err != nil {
 		return err
 	}
+	v.awaited = true
 	e := v.Find(series)
 	if e == nil {
 		return errNoSuchBackup

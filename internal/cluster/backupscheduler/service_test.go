@@ -3,6 +3,7 @@ package backupscheduler
 import (
 	"cmp"
 	"errors"
+	"io"
 	"strings"
 	"sync"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
@@ -210,6 +212,35 @@ func TestFindBackup(t *testing.T) {
 			b.says("warnings", strings.Join(found.Warnings, "; "), c.warning)
 		})
 	}
+}
+
+// At a low priority, restic gets a tenth of the processor time of other work, so a restore on a busy machine would take minutes to begin.
+func TestOnlyRestoresHaveNormalPriority(t *testing.T) {
+	run(t, "the state's repository", func(b *bed) {
+		var priority string
+		open := b.scheduler.fakeRestic
+		b.scheduler.fakeRestic = func(r restic.Repository) repository {
+			priority = "normal"
+			if r.Background != nil {
+				priority = "low"
+			}
+			return open(r)
+		}
+		b.put("namespaces", &corev1.Namespace{ObjectMeta: b.meta("", shop)})
+
+		b.do(view.backupState, job.StateRepository)
+		b.equal("the priority of a backup", priority, "low")
+
+		priority = ""
+		_, err := b.scheduler.ReadNamespace(b.Context(), backupcatalog.NamespaceQuery{Name: shop})
+		b.no(err)
+		b.equal("the priority of ReadNamespace", priority, "normal")
+
+		priority = ""
+		backup := b.entry(job.StateRepository).Generations[0]
+		b.no(b.scheduler.VerifyBackup(b.Context(), job.StateRepository, backup.ID, io.Discard))
+		b.equal("the priority of VerifyBackup", priority, "normal")
+	})
 }
 
 func TestReadNamespace(t *testing.T) {

@@ -19,6 +19,8 @@ type view struct {
 	*backupcatalog.Catalog
 	snap *store.Snapshot
 	now  time.Time
+	// awaited means that a restore waits for the work, so restic runs at a normal priority.
+	awaited bool
 }
 
 var errNotConfigured = apierr.FailedPrecondition(
