@@ -93,11 +93,17 @@ func (s *step) checkJump(w *writer, j jump) {
 				claim, before, after, s.origin(claim, after), err)
 		}
 	}
-	s.checkMoment(w.data(), j.after)
+	s.checkMoment(w, j.after)
 }
 
-// checkMoment checks that each two volumes of a pod are of one moment.
-func (s *step) checkMoment(names []string, held []rows.Rows) {
+// checkMoment checks that each two volumes of a pod are of one moment. held has the rows of each volume.
+func (s *step) checkMoment(w *writer, held []rows.Rows) {
+	// A restore point from before the next row has the mixture that the user had accepted then, and is itself of one moment.
+	if slices.ContainsFunc(w.starts, func(former []rows.Rows) bool { return slices.EqualFunc(former, held, slices.Equal) }) {
+		return
+	}
+	w.starts = append(w.starts, held)
+	names := w.data()
 	// The successor of a deleted claim may be empty, and justify has checked all other empty claims.
 	counts := func(i int) bool { return len(held[i]) > 0 && !slices.Contains(s.otherMoment, names[i]) }
 	for second := range names {
