@@ -98,11 +98,11 @@ func (s *step) checkJump(w *writer, j jump) {
 
 // checkMoment checks that each two volumes of a pod are of one moment. held has the rows of each volume.
 func (s *step) checkMoment(w *writer, held []rows.Rows) {
-	// A restore point from before the next row has the mixture that the user had accepted then, and is itself of one moment.
-	if slices.ContainsFunc(w.starts, func(former []rows.Rows) bool { return slices.EqualFunc(former, held, slices.Equal) }) {
+	// A restore point from the first write after an accepted mixture holds that mixture, so its restore needs no second warning.
+	if slices.ContainsFunc(w.accepted, func(former []rows.Rows) bool { return slices.EqualFunc(former, held, gainedAtMostOneRow) }) {
 		return
 	}
-	w.starts = append(w.starts, held)
+	passed := true
 	names := w.data()
 	// The successor of a deleted claim may be empty, and justify has checked all other empty claims.
 	counts := func(i int) bool { return len(held[i]) > 0 && !slices.Contains(s.otherMoment, names[i]) }
@@ -111,9 +111,18 @@ func (s *step) checkMoment(w *writer, held []rows.Rows) {
 			if counts(first) && counts(second) && !rows.SameMoment(held[first], held[second]) {
 				s.fail(checkData, "without a warning, the data are of different moments: %s has %v, and %s has %v",
 					names[first], held[first], names[second], held[second])
+				passed = false
 			}
 		}
 	}
+	if passed {
+		w.accepted = append(w.accepted, held)
+	}
+}
+
+func gainedAtMostOneRow(before, after rows.Rows) bool {
+	gained := len(after) - len(before)
+	return (gained == 0 || gained == 1) && slices.Equal(before, after[:len(before)])
 }
 
 // justify returns an error unless a command has allowed a claim to get these rows.

@@ -16,7 +16,9 @@ func TestOnlyAnAcceptedMixtureMayReturn(t *testing.T) {
 	}{
 		{name: "one moment", held: []rows.Rows{written, written}},
 		{name: "the accepted mixture", held: accepted},
-		{name: "another mixture", held: []rows.Rows{written[:2], written}, wantFailure: true},
+		{name: "the next row has reached one volume", held: []rows.Rows{{{Number: 1}, {Number: 5}}, written}},
+		{name: "another mixture", held: []rows.Rows{written, written[:1]}, wantFailure: true},
+		{name: "two rows have reached one volume", held: []rows.Rows{{{Number: 1}, {Number: 5}, {Number: 6}}, written}, wantFailure: true},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -29,11 +31,12 @@ func TestOnlyAnAcceptedMixtureMayReturn(t *testing.T) {
 				t.Fatalf("the revert of one claim fails the check: %v", err)
 			}
 
-			undo := &step{app: shop}
-			undo.checkMoment(w, test.held)
-
-			if err := undo.firstFailure(); (err != nil) != test.wantFailure {
-				t.Errorf("the check returned %v, want a failure: %t", err, test.wantFailure)
+			for range 2 { // a mixture that has failed the check must fail it again
+				undo := &step{app: shop}
+				undo.checkMoment(w, test.held)
+				if err := undo.firstFailure(); (err != nil) != test.wantFailure {
+					t.Errorf("the check returned %v, want a failure: %t", err, test.wantFailure)
+				}
 			}
 		})
 	}

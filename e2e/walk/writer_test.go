@@ -28,8 +28,8 @@ type writer struct {
 	claims []string
 	// hasDirectory means that the pod's last volume is hostDirectory.
 	hasDirectory bool
-	// starts has the rows of the volumes after each jump that checkMoment has seen.
-	starts [][]rows.Rows
+	// accepted has the rows of the volumes after each jump that has passed checkMoment.
+	accepted [][]rows.Rows
 
 	mu sync.Mutex
 	// number is that of the last row that was sent.

@@ -215,7 +215,7 @@ func TestFindBackup(t *testing.T) {
 }
 
 // At a low priority, restic gets a tenth of the processor time of other work, so a restore on a busy machine would take minutes to begin.
-func TestOnlyRestoresHaveNormalPriority(t *testing.T) {
+func TestRestoresReadAtNormalPriority(t *testing.T) {
 	run(t, "the state's repository", func(b *bed) {
 		var priority string
 		open := b.scheduler.fakeRestic

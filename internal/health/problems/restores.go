@@ -30,10 +30,10 @@ func checkRestores(s *search) {
 	}
 }
 
-// reportRestore reports one restore. Unless it is the only open restore, the remedy must not cancel all restores of the namespace.
+// reportRestore reports one restore. Beside other open restores, the remedy names a claim or directory if the restore has any.
 func reportRestore(s *search, namespace string, r *restorerecord.Restore, open []*restorerecord.Restore) {
 	isOnly := len(open) == 1
-	// The remedy may cancel other restores too, so the warning depends on all open restores.
+	// Even a remedy that names a claim cancels every restore of that claim, so the warning depends on all open restores.
 	warning := ""
 	if r.Phase != restorerecord.Cancelling && slices.ContainsFunc(open, mayMixMoments) {
 		warning = points.MixtureWarning
