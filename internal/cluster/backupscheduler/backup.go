@@ -19,6 +19,7 @@ func (v view) backupVolumes(ctx context.Context, groups ...[]*backupcatalog.Entr
 	var errs []error
 	ready := make([][]*backupcatalog.Entry, len(groups))
 	j := job.Job{Kind: job.Backup}
+	numbers := newGrouper(v).number(groups)
 	for i, group := range groups {
 		for _, e := range group {
 			prepared, err := v.prepareVolume(ctx, e)
@@ -29,7 +30,7 @@ func (v view) backupVolumes(ctx context.Context, groups ...[]*backupcatalog.Entr
 			v.reportIgnored(e)
 			ready[i] = append(ready[i], prepared)
 			volume := v.volume(e.Volume, prepared, "")
-			volume.Group = int32(i)
+			volume.Group = numbers[i]
 			j.Volumes = append(j.Volumes, volume)
 		}
 	}

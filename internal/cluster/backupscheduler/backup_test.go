@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/backup/job"
@@ -153,6 +154,23 @@ func TestGroupIsConsistentOnlyTogether(t *testing.T) {
 		b.says("the healthy volume", e.Backup.Error, "saved, but not consistent: another claim")
 		b.equal("its generation is consistent", e.Generations[0].Consistent, false)
 		b.equal("its failures that call for a retry", e.Backup.Failures, 0)
+	})
+}
+
+// A pod may start on two unused claims between their backups, and a restore would take these backups for one moment.
+func TestUnusedClaimsAreCapturedTogether(t *testing.T) {
+	run(t, "beside a claim in use", func(b *bed) {
+		names := []string{b.addClaim("a", "n1"), b.addClaim("used", "n1"), b.addClaim("c", "n1")}
+		b.addPod(corev1.PodRunning, "used")
+		var groups [][]*backupcatalog.Entry
+		v := b.view()
+		for _, name := range names {
+			groups = append(groups, []*backupcatalog.Entry{v.Find(name)})
+		}
+		b.no(v.backupVolumes(b.Context(), groups...))
+		volumes := b.lastJob[job.Backup].Volumes
+		b.equal("the unused claims have one group", volumes[0].Group == volumes[2].Group, true)
+		b.equal("the used claim has that group", volumes[1].Group == volumes[0].Group, false)
 	})
 }
 

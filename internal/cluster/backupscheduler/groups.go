@@ -54,6 +54,28 @@ func (g *grouper) groupOf(first *backupcatalog.Entry) []*backupcatalog.Entry {
 	return slices.Insert(others, 0, first)
 }
 
+// number returns the job.Volume.Group of each group. The volumes that no pod uses share a number, because a pod may start on
+// several of these volumes during the job. Their backups still succeed or fail separately.
+func (g *grouper) number(groups [][]*backupcatalog.Entry) []int32 {
+	const unused = -1
+	numbers := make([]int32, len(groups))
+	for i, group := range groups {
+		numbers[i] = int32(i)
+		if g.isUnused(group[0]) {
+			numbers[i] = unused
+		}
+	}
+	return numbers
+}
+
+func (g *grouper) isUnused(e *backupcatalog.Entry) bool {
+	if !e.Current() {
+		return false
+	}
+	g.link(e)
+	return len(g.podsOf[e]) == 0
+}
+
 // mayJoin reports whether the backup of another series may include e.
 func (g *grouper) mayJoin(e *backupcatalog.Entry) bool { return !e.OptedOut() && g.view.settled(e) }
 

@@ -41,11 +41,15 @@ func (w *Worker) backup(ctx context.Context, list []*volume, maxPause time.Durat
 // That is not worth letting a hook hold its locks, or fail, on behalf of other groups.
 func (w *Worker) groups(ctx context.Context, list []*volume) [][]*volume {
 	var groups [][]*volume
-	for i, v := range list {
-		if i == 0 || v.Group != list[i-1].Group {
+	indexes := map[int32]int{}
+	for _, v := range list {
+		i, known := indexes[v.Group]
+		if !known {
+			i = len(groups)
+			indexes[v.Group] = i
 			groups = append(groups, nil)
 		}
-		groups[len(groups)-1] = append(groups[len(groups)-1], v)
+		groups[i] = append(groups[i], v)
 	}
 	if len(directories(list)) > 0 { // the database that knows a directory's files mostly runs in another pod
 		return [][]*volume{list}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -125,6 +126,16 @@ func TestGroupsAreOneWhereTheNodeCanClone(t *testing.T) {
 		if got := len(b.groups(t.Context(), list)); got != want {
 			t.Errorf("got %d freezes, want %d", got, want)
 		}
+	}
+}
+
+func TestVolumesOfAGroupNeedNotBeAdjacent(t *testing.T) {
+	b := newBed(t, "a", "b", "c")
+	list := []*volume{{Volume: b.job.Volumes[0]}, {Volume: b.job.Volumes[1]}, {Volume: b.job.Volumes[2]}}
+	list[1].Group = 1
+	want := [][]*volume{{list[0], list[2]}, {list[1]}}
+	if got := b.groups(t.Context(), list); !slices.EqualFunc(got, want, slices.Equal) {
+		t.Errorf("got the groups %v, want %v", got, want)
 	}
 }
 
