@@ -19,7 +19,7 @@ func (v view) backupVolumes(ctx context.Context, groups ...[]*backupcatalog.Entr
 	var errs []error
 	ready := make([][]*backupcatalog.Entry, len(groups))
 	j := job.Job{Kind: job.Backup}
-	numbers := newGrouper(v).number(groups)
+	numbers := newGrouper(v).captureNumbers(groups)
 	for i, group := range groups {
 		for _, e := range group {
 			prepared, err := v.prepareVolume(ctx, e)

@@ -157,7 +157,7 @@ func TestGroupIsConsistentOnlyTogether(t *testing.T) {
 	})
 }
 
-// A pod may start on two unused claims between their backups, and a restore would take these backups for one moment.
+// A pod may start on two unused claims between their backups, and a restore would treat the two backups as simultaneous.
 func TestUnusedClaimsAreCapturedTogether(t *testing.T) {
 	run(t, "beside a claim in use", func(b *bed) {
 		names := []string{b.addClaim("a", "n1"), b.addClaim("used", "n1"), b.addClaim("c", "n1")}
@@ -170,7 +170,7 @@ func TestUnusedClaimsAreCapturedTogether(t *testing.T) {
 		b.no(v.backupVolumes(b.Context(), groups...))
 		volumes := b.lastJob[job.Backup].Volumes
 		b.equal("the unused claims have one group", volumes[0].Group == volumes[2].Group, true)
-		b.equal("the used claim has that group", volumes[1].Group == volumes[0].Group, false)
+		b.equal("the used claim has its own group", volumes[1].Group != volumes[0].Group, true)
 	})
 }
 

@@ -54,9 +54,9 @@ func (g *grouper) groupOf(first *backupcatalog.Entry) []*backupcatalog.Entry {
 	return slices.Insert(others, 0, first)
 }
 
-// number returns the job.Volume.Group of each group. The volumes that no pod uses share a number, because a pod may start on
-// several of these volumes during the job. Their backups still succeed or fail separately.
-func (g *grouper) number(groups [][]*backupcatalog.Entry) []int32 {
+// captureNumbers returns the job.Volume.Group for each group. The volumes that no pod uses share a number, because a pod may start on
+// several of these volumes during the job. job.Together still judges each group separately.
+func (g *grouper) captureNumbers(groups [][]*backupcatalog.Entry) []int32 {
 	const unused = -1
 	numbers := make([]int32, len(groups))
 	for i, group := range groups {
