@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -30,6 +31,41 @@ func TestVolumesShowOneMoment(t *testing.T) {
 	}
 	if trash, err := b.Local.Trash.List(); len(trash) != 2 {
 		t.Errorf("the trash has %v (%v), want the replaced data of both volumes", trash, err)
+	}
+}
+
+func TestPodAcrossGroupsIsNotConsistent(t *testing.T) {
+	b := newBed(t, "a", "b", "c")
+	b.job.Volumes[2].Group = 1
+	for _, tt := range []struct {
+		name   string
+		phase  corev1.PodPhase
+		claims []string
+		// want has the claims whose backups are not consistent.
+		want string
+	}{
+		{name: "one group", phase: corev1.PodRunning, claims: []string{"a", "b"}},
+		{name: "two groups", phase: corev1.PodRunning, claims: []string{"a", "c"}, want: "ac"},
+		{name: "a pod that has ended", phase: corev1.PodSucceeded, claims: []string{"a", "c"}},
+	} {
+		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "db"}, Status: corev1.PodStatus{Phase: tt.phase}}
+		for _, claim := range tt.claims {
+			source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
+			p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: claim, VolumeSource: source})
+		}
+		b.Pods = func() []*corev1.Pod { return []*corev1.Pod{p} }
+		var got string
+		for i, r := range b.try(job.Backup) {
+			if r.Error != "" {
+				t.Fatalf("%s: %s", tt.name, r.Error)
+			}
+			if r.Inconsistent != "" {
+				got += b.job.Volumes[i].Object.Name
+			}
+		}
+		if got != tt.want {
+			t.Errorf("%s: the backups of %q are not consistent, want %q", tt.name, got, tt.want)
+		}
 	}
 }
 
