@@ -52,6 +52,9 @@ func checkBackups(s *search) {
 				if entry.Directory != nil {
 					f.blame(s.failure(nodeKey(entry.Node)))
 				}
+			} else if entry.Current() && !entry.OptedOut() {
+				// Separate backups of a pod's claims would be separate restore points.
+				f.Remedy = remedy.Wherry(key.Namespace, "backup now")
 			}
 		}
 	}
