@@ -72,7 +72,8 @@ type Volume struct {
 	Repository, Password, KeyID string
 	// Snapshot is the backup to restore or drill.
 	Snapshot string
-	// Group is the same for the volumes of a backup that must be of one moment. A node that can clone captures all groups at once.
+	// Group is the same for the volumes of a backup that must be of one moment, wherever they are in the job.
+	// A node that can clone captures all groups at once.
 	Group int32
 }
 

@@ -5,15 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/wherry-project/wherry/internal/api/podstate"
-	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -30,13 +26,7 @@ func (w *Worker) backup(ctx context.Context, list []*volume, maxPause time.Durat
 		return
 	}
 	defer unlock()
-	groups := w.groups(ctx, list)
-	for _, group := range groups {
-		w.withOpen(ctx, group, func(ctx context.Context, open []*volume) { w.backUpGroup(ctx, open, maxPause) })
-	}
-	for _, p := range w.Pods() {
-		markSplit(p, groups)
-	}
+	w.backUpGroups(ctx, w.groups(ctx, list), maxPause)
 	for _, v := range healthy(list) {
 		v.result.Age = time.Since(v.captured)
 	}
@@ -66,26 +56,6 @@ func (w *Worker) groups(ctx context.Context, list []*volume) [][]*volume {
 		return [][]*volume{list}
 	}
 	return groups
-}
-
-// markSplit marks the backups of a pod's volumes as not consistent if several groups have captured these volumes. That happens to a
-// pod that has arrived since the job was planned.
-func markSplit(p *corev1.Pod, groups [][]*volume) {
-	if podstate.Done(p) {
-		return
-	}
-	var parts [][]*volume
-	for _, group := range groups {
-		if used := filter.Slice(healthy(group), func(v *volume) bool { return v.isUsedBy(p) }); len(used) > 0 {
-			parts = append(parts, used)
-		}
-	}
-	if len(parts) < 2 {
-		return
-	}
-	for _, v := range slices.Concat(parts...) {
-		v.result.Inconsistent = "the claims of pod " + p.Name + " were saved at different moments: repeat the backup"
-	}
 }
 
 // withOpen calls use with the volumes that have data and can be opened, unless there are none.
