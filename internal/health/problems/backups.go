@@ -52,7 +52,7 @@ func checkBackups(s *search) {
 				if entry.Directory != nil {
 					f.blame(s.failure(nodeKey(entry.Node)))
 				}
-			} else if entry.Current() && !entry.OptedOut() {
+			} else {
 				// Separate backups of a pod's claims would be separate restore points.
 				f.Remedy = remedy.Wherry(key.Namespace, "backup now")
 			}
