@@ -95,7 +95,13 @@ func imagesOn(v view, snap *store.Snapshot, e *backupcatalog.Entry, former []str
 	if volume == nil || volume.UID != e.Volume.UID {
 		return former
 	}
-	return stampOf(v, volume).Images
+	stamp := stampOf(v, volume)
+	// The leader renews a stamp shortly after a transfer, so the entry's stamp may not name the entry's transfer yet.
+	hasSameData := stamp.Origin == stampOf(v, e.Volume).Origin || stamp.Origin == claims.TransferOf(e.Volume).ID
+	if !hasSameData { // the node has either read the former data, or refused the backup
+		return former
+	}
+	return stamp.Images
 }
 
 // stampOf returns the stamp of a volume, or the zero stamp if it has no valid stamp.

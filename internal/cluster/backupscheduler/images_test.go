@@ -20,12 +20,7 @@ func TestImagesOfGeneration(t *testing.T) {
 	kinds := map[string]func(*bed) (*backupcatalog.Entry, func(image string)){
 		"claim": func(b *bed) (*backupcatalog.Entry, func(string)) {
 			series := b.addClaim("data", "n1")
-			start := func(image string) {
-				volume := b.entry(series).Volume.DeepCopy()
-				stamp := claims.Stamp{Images: []string{"web=" + image}}
-				metav1.SetMetaDataAnnotation(&volume.ObjectMeta, claims.StampAnnotation, stamp.Sign(stampKey))
-				b.put("persistentvolumes", volume)
-			}
+			start := func(image string) { setStamp(b, series, claims.Stamp{Images: []string{"web=" + image}}) }
 			start("web:1")
 			return b.entry(series), start
 		},
@@ -65,6 +60,47 @@ func TestImagesOfGeneration(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestImagesBeforeRestore replaces the data as soon as the node has read them, as a restore does that has waited for the node.
+func TestImagesBeforeRestore(t *testing.T) {
+	run(t, "claim", func(b *bed) {
+		series := b.addClaim("data", "n1")
+		setStamp(b, series, claims.Stamp{Images: []string{"web=web:2"}})
+		b.awaitTurn = func(operation string) {
+			if strings.HasPrefix(operation, "node backup") {
+				time.Sleep(time.Minute)
+				setStamp(b, series, claims.Stamp{Origin: "restore", Images: []string{"web=web:1"}})
+			}
+		}
+		b.no(b.view().backupVolumes(b.Context(), []*backupcatalog.Entry{b.entry(series)}))
+		b.equal("images", strings.Join(b.entry(series).Generations[0].Images, " "), "web=web:2")
+	})
+}
+
+// TestImagesAfterRestore begins a backup when a restore has ended, but the stamp still describes the former data.
+func TestImagesAfterRestore(t *testing.T) {
+	run(t, "claim", func(b *bed) {
+		series := b.addClaim("data", "n1")
+		setStamp(b, series, claims.Stamp{Images: []string{"web=web:2"}})
+		volume := b.entry(series).Volume.DeepCopy()
+		volume.Annotations[claims.TransferAnnotation] = `{"id":"restore","kind":"Revert","state":"Done"}`
+		b.put("persistentvolumes", volume)
+		b.awaitTurn = func(operation string) {
+			if strings.HasPrefix(operation, "node backup") {
+				setStamp(b, series, claims.Stamp{Origin: "restore", Images: []string{"web=web:1"}})
+				time.Sleep(time.Minute)
+			}
+		}
+		b.no(b.view().backupVolumes(b.Context(), []*backupcatalog.Entry{b.entry(series)}))
+		b.equal("images", strings.Join(b.entry(series).Generations[0].Images, " "), "web=web:1")
+	})
+}
+
+func setStamp(b *bed, series string, stamp claims.Stamp) {
+	volume := b.entry(series).Volume.DeepCopy()
+	metav1.SetMetaDataAnnotation(&volume.ObjectMeta, claims.StampAnnotation, stamp.Sign(stampKey))
+	b.put("persistentvolumes", volume)
 }
 
 func TestImageHistoryIsLimited(t *testing.T) {

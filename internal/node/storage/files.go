@@ -16,7 +16,11 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// MountVolume mounts a volume for reading. Pods can use the volume meanwhile. ctx must be from ReadVolume.
+// errOvertaken is the error for a backup that a transfer has overtaken.
+var errOvertaken = errors.New("a restore, a rollback, an import or a move has begun during the backup: repeat the backup afterwards")
+
+// MountVolume mounts a volume for a backup. Pods can use the volume meanwhile. ctx must be from ReadVolume. It fails if any
+// transfer has begun since the leader read v, because the data may no longer be those that v describes.
 func (d *Data) MountVolume(ctx context.Context, v *corev1.PersistentVolume) (*local.Tree, error) {
 	h, err := d.guard.hold(ctx, v.Name)
 	if err != nil {
@@ -25,6 +29,11 @@ func (d *Data) MountVolume(ctx context.Context, v *corev1.PersistentVolume) (*lo
 	defer h.Release()
 	if err := d.guard.checkOwner(v); err != nil {
 		return nil, err
+	}
+	known, found := get[*corev1.PersistentVolume](d.assigned, "", v.Name)
+	// A volume shows only its last transfer. So a transfer that has failed may hide an earlier transfer that has replaced the data.
+	if found && claims.TransferOf(known).ID != claims.TransferOf(v).ID {
+		return nil, errOvertaken
 	}
 	return d.local.Mounter.Mount(ctx, claims.Handle(v), claims.MountOptions(v))
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"io/fs"
 	"strings"
 	"testing"
 	"time"
@@ -51,6 +52,36 @@ func (unavailable) Hold(context.Context, string) (*volumes.Held, error) {
 }
 
 var errAdmitted = errors.New("admitted")
+
+func TestBackupRefusesReplacedData(t *testing.T) {
+	requested := importing(t)
+	later := importing(t)
+	for _, tt := range []struct {
+		name        string
+		known       *corev1.PersistentVolume
+		wantRefusal bool
+	}{
+		{name: "the job knows the last transfer", known: requested},
+		{name: "a later transfer replaces the data", known: later, wantRefusal: true},
+		{name: "a later transfer has failed, and may hide another", known: claims.GiveUp(later, "too late"), wantRefusal: true},
+	} {
+		disk, err := local.Open(local.Options{Dir: t.TempDir()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		around := &surroundings{}
+		s := New(Config{Node: "n1", Volumes: around, Local: disk, Link: around, Events: around})
+		s.see(tt.known)
+		_, err = s.Data.MountVolume(t.Context(), requested)
+		want := fs.ErrNotExist // the volume has no image
+		if tt.wantRefusal {
+			want = errOvertaken
+		}
+		if !errors.Is(err, want) {
+			t.Errorf("%s: %v, want %v", tt.name, err, want)
+		}
+	}
+}
 
 func TestUploadNeedsItsImport(t *testing.T) {
 	own := importing(t)
